@@ -1335,3 +1335,14 @@ world.step('an ordered group skips an absent member', () => {
   advance(120);
   holder.answer(OP.INBOX_HAS_MEMBER);
 });
+
+world.step('a full queue keeps the time of its first drop, and tells it to its connections', () => {
+  startAnew(0x71, 17);
+  join('viewer', 'meter');
+  const limits = ownLimits({ queueMessagesMax: 1 });
+  gateway.call(OP.INBOX_SUBSCRIBE, writer => writeSetLimits(writer, of('viewer'), limits, false));
+  world.forget();
+  for (const payload of ['queued', 'dropped']) insert(message('meter', payload, { retain: true }));
+  attach('viewer');
+  gateway.call(OP.INBOX_UNSUBSCRIBE, writer => writeRepair(writer, of('viewer'), REPAIR.RUNNING));
+});

@@ -12,7 +12,7 @@
  * | subscriptions/ | SUBSCRIBE and UNSUBSCRIBE |
  * | session/ | `Session`, the messages from its client, and the ownership of its client id |
  * | status/ | repeating a status that the broker has delivered out of order, or has lost |
- * | retained/ | sending retained messages, and keeping later output behind them |
+ * | retained/ | sending retained messages and owed topics, and keeping later output behind them |
  * | delivery/ | `SessionQueue`: the messages to a client, in memory or in the store |
  * | auth/ | logins, bans, the rights to publish, the checks of wills, and the plugin's `intercept` hook |
  * | tenants/ | applying the settings of tenants, and measuring their usage |
@@ -62,7 +62,8 @@
  * messages. SUBACK waits until every shard has confirmed the new route, so any later PUBLISH finds the subscription. A
  * standalone node keeps most filters in `ThreadFilters` instead, where they are in effect at once.
  *
- * **Queues.** QoS 0 messages go straight to the connection, and all others through the session's `SessionQueue`. A
+ * **Queues.** retained/owed-topics.ts says where a message waits for a session, and in which order. A QoS 0 message joins
+ * the connection's output unless it is conflated or held, and all others pass through the session's `SessionQueue`. A
  * persistent session gets them only from its inbox, in the order of their sequence numbers. The packet id follows from
  * that number, so a resent message keeps its id. A change of subscriptions that moves topics between the live path and
  * the inbox is a `Handover`. Before CONNACK a session is in no index.

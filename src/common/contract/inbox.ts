@@ -155,6 +155,7 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import type { QueueLimits } from '../base/queue-limits.js';
 import type { Owner } from './owner.js';
+import { type DueRepair, readDueRepair } from './queue-repair.js';
 import { readSubscriptions, type StoredSubscription, writeSubscriptions } from './subscription.js';
 import { type StoredWill, writeStoredWill } from './will.js';
 
@@ -331,7 +332,7 @@ export interface Attached {
 
 export interface AttachReply extends Attached {
   readonly lastQueuedSeq: number;
-  readonly isRepairDue?: true;
+  readonly repair?: DueRepair;
   /** The answers other than TAKEN, by packet id. It is missing if the range keeps none. */
   readonly answers?: Answers;
 }
@@ -388,7 +389,8 @@ export function readAttachReply(reader: ByteReader): AttachReply {
   const reply: AttachReply = Object.assign(attached, {
     lastQueuedSeq: reader.remaining > 0 ? reader.u53() : lastUnsentSeq,
   });
-  if (reader.remaining > 0 && reader.u8() === 1) Object.assign(reply, { isRepairDue: true });
+  const repair = readDueRepair(reader);
+  if (repair !== undefined) Object.assign(reply, { repair });
   if (reader.remaining === 0) return reply;
   const answers: [number, Answer][] = [];
   for (let left = reader.u32(); left > 0; left--) answers.push([reader.u16(), reader.u8() as Answer]);

@@ -10,6 +10,7 @@ import type { ClientSocket } from '../../transport/transport.js';
 import type { Drops } from '../message/drops.js';
 import type { Lifetime } from '../message/message-content.js';
 import type { Publication } from '../message/publication.js';
+import type { Subscription } from '../message/subscription.js';
 import type { Backlog } from '../output/backlog.js';
 import type { Extent } from '../output/extent.js';
 import type { Outbox } from '../output/outbox.js';
@@ -25,7 +26,7 @@ import { ConnectionStats } from './connection-stats.js';
 import type { OutputWindow } from './output-window.js';
 import type { Overflow, Reader } from './overflow.js';
 import type { OverflowBudget } from './overflow-budget.js';
-import { type Sender, takesUnchanged } from './sender.js';
+import { type Owed, type Sender, takesUnchanged } from './sender.js';
 
 /** A plain acknowledgement has the bytes of this version in all versions. */
 const WITHOUT_REASON_CODES = 4;
@@ -59,6 +60,7 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
   lastPatch = 0;
   backlog: Backlog | null = null;
   overflow: Overflow | null = null;
+  owed: Owed | null = null;
   /** Null unless the session has conflated topics. */
   window: OutputWindow | null = null;
   version: ProtocolVersion = 4;
@@ -83,7 +85,7 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
   abstract onWritable(): void;
   /** Sends the messages that have waited for the socket or for a rate. */
   abstract resumeSending(): void;
-  /** Is called for a dropped QoS 0 message that no later message of its topic follows in the output. */
+  /** Is called for each message of an ordinary subscription that the overflow drops. */
   abstract onMissed(publication: Publication): void;
   /** Ends `isQuiet`. */
   abstract wake(): void;
@@ -137,9 +139,9 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
   }
 
   /** Lets a live QoS 0 message wait behind the full buffer. Returns false if it may not. */
-  keepQos0(publication: Publication, retain: number, ids: readonly number[] | null): boolean {
+  keepQos0(publication: Publication, retain: number, to: Pick<Subscription, 'ids' | 'group'>): boolean {
     const overflow = this.mayOverflow ? this.io.overflows.admit(this, publication) : null;
-    overflow?.keep(publication, retain, ids);
+    overflow?.keep(publication, retain, to.ids, to.group !== null);
     return overflow !== null;
   }
 
@@ -161,7 +163,7 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
         this.throttle === null &&
         batch.expirySeconds < 0 &&
         takesUnchanged(this, this.version === 5, batch, ids);
-      return staysWhole && this.keepQos0(batch, 0, ids);
+      return staysWhole && this.keepQos0(batch, 0, { ids, group: null });
     }
     const { sender } = this.io;
     const waitingMax = this.bufferBytesMax - (batch.passEnd - batch.passStart);

@@ -29,6 +29,7 @@ interface Entry {
   readonly dup: number;
   readonly retain: number;
   readonly ids: readonly number[] | null;
+  readonly isShared: boolean;
   /** The tick of the budget in which a droppable message arrived, or COMMITTED. */
   readonly tick: number;
 }
@@ -66,9 +67,9 @@ export class Overflow {
   }
 
   /** Appends a droppable message, or a batch that the client takes in its received bytes. */
-  keep(publication: Publication, retain: number, ids: readonly number[] | null): void {
+  keep(publication: Publication, retain: number, ids: readonly number[] | null, isShared: boolean): void {
     const copy = publication.compactCopy();
-    this.entries.push({ copy, qos: 0, packetId: 0, dup: 0, retain, ids, tick: this.budget.ticks });
+    this.entries.push({ copy, qos: 0, packetId: 0, dup: 0, retain, ids, isShared, tick: this.budget.ticks });
     this.droppableBytes += bytesOf(copy);
     this.budget.add(copy);
     this.reader.starved = true;
@@ -85,7 +86,7 @@ export class Overflow {
   ): boolean {
     if (!this.reader.io.sender.approve(publication, this.reader, qos, dup, ids)) return false;
     const copy = publication.compactCopy();
-    this.entries.push({ copy, qos, packetId, dup, retain, ids, tick: COMMITTED });
+    this.entries.push({ copy, qos, packetId, dup, retain, ids, isShared: false, tick: COMMITTED });
     this.committedBytes += bytesOf(copy);
     return true;
   }
@@ -94,12 +95,12 @@ export class Overflow {
   pump(): void {
     const { entries, reader } = this;
     while (entries.length > 0 && !reader.isBufferFull) {
-      const { copy, qos, packetId, dup, retain, ids, tick } = entries.shift()!;
+      const entry = entries.shift()!;
+      const { copy, qos, packetId, dup, retain, ids, tick } = entry;
       const isCommitted = tick === COMMITTED;
       if (isCommitted) this.committedBytes -= bytesOf(copy);
       else this.release(copy);
-      // The tenant's next messages pay for one with RETAIN, whose repeat could not be ordered among the rest.
-      if (!isCommitted && !copy.retain && reader.throttle?.holdsOutput) reader.dropQos0(copy);
+      if (!isCommitted && reader.throttle?.holdsOutput) this.drop(entry);
       else reader.io.sender.send(copy, reader, qos, packetId, dup, retain, ids, isCommitted);
     }
     if (entries.length === 0) reader.overflow = null;
@@ -109,24 +110,20 @@ export class Overflow {
   /** Drops the newest droppable messages, so that at most `bytesMax` of them remain. */
   shorten(bytesMax: number): void {
     const { entries, reader } = this;
-    const dropped: Publication[] = [];
-    // The last dropped message with RETAIN of each topic, unless a later message of the topic stays.
-    const missed = new Map<string, Publication>();
+    const dropped: Entry[] = [];
     let bytes = 0;
     for (const entry of entries.takeAll()) {
-      const { copy, tick } = entry;
-      const stays = tick === COMMITTED || (bytes += bytesOf(copy)) <= bytesMax;
-      if (stays) entries.push(entry);
-      else dropped.push(copy);
-      if (copy.count > 1 || (missed.size === 0 && (stays || !copy.retain))) continue;
-      const topic = copy.topicBytes.toString('utf8');
-      if (stays) missed.delete(topic);
-      else if (copy.retain) missed.set(topic, copy);
+      const stays = entry.tick === COMMITTED || (bytes += bytesOf(entry.copy)) <= bytesMax;
+      (stays ? entries : dropped).push(entry);
     }
-    for (const copy of dropped) this.release(copy);
+    for (const { copy } of dropped) this.release(copy);
     if (entries.length === 0) reader.overflow = null;
-    for (const copy of dropped) reader.dropQos0(copy);
-    for (const copy of missed.values()) reader.onMissed(copy);
+    for (const entry of dropped) this.drop(entry);
+  }
+
+  private drop({ copy, isShared }: Entry): void {
+    this.reader.dropQos0(copy);
+    if (!isShared) this.reader.onMissed(copy);
   }
 
   /** Drops the QoS 0 messages of a connection that ends. The session's queue accounts for the others. */

@@ -36,6 +36,11 @@ import type { ConnectionStats } from './connection-stats.js';
 const NO_IDS: readonly number[] = [];
 const ACK_SLAB_BYTES = 16 * 1024; // @tiny 64 256
 
+export interface Owed {
+  onSent(publication: Publication, qos: number, retain: number): void;
+  settle(topic: string): void;
+}
+
 /** The settings that a connection negotiated at CONNECT, and its outgoing topic aliases. */
 export interface Receiver extends Writer, ConnectionStats {
   readonly version: ProtocolVersion;
@@ -44,6 +49,8 @@ export interface Receiver extends Writer, ConnectionStats {
   /** Outgoing topic aliases by topic; null when the client takes none. */
   readonly aliases: Map<string, number> | null;
   readonly aliasMax: number;
+  /** Null unless the client is owed topics (retained/owed-topics.ts). */
+  readonly owed: Owed | null;
 }
 
 /** The QoS, the RETAIN flag and the subscription identifiers with which a receiver gets a message. */
@@ -139,6 +146,7 @@ export class Sender {
       this.dropIfExpired(publication, receiver)
     )
       return false;
+    receiver.owed?.onSent(publication, qos, retain);
     const passes =
       publication.passEnd > 0 &&
       this.hasFullLifetime(publication) &&

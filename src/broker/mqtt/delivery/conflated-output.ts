@@ -179,7 +179,6 @@ export class ConflatedOutput implements Viewer {
       change.waiting--;
       this.creditBytes = Math.max(0, this.creditBytes - copy.topicBytes.length - copy.payloadBytes);
       session.retainedFeed?.seen.note(copy, subscription.ids);
-      session.missed?.forget(copy);
       sendQos0(session, copy, subscription);
     }
   }

@@ -7,6 +7,7 @@ import { creditFor, recipientOf, writePull } from '../../../common/contract/inbo
 import { MessageHead } from '../../../common/contract/message.js';
 import { QOS0_MODE } from '../../../common/contract/qos0.js';
 import { EntryHead, isReferenceAt } from '../../../common/contract/queue-entry.js';
+import type { DueRepair } from '../../../common/contract/queue-repair.js';
 import { awaitsRetained, OPTION } from '../../../common/contract/subscription.js';
 import { PUBREL } from '../../codec/codec.js';
 import type { LocalGroup } from '../message/local-group.js';
@@ -67,8 +68,10 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   private readonly all: InboxQueues;
   /** The sequence number of the last message that was queued when the connection began, or 0 if there was none. */
   readonly resumedSeq: number;
-  /** True if a repair replaces the messages of lookups up to `resumedSeq` (contract/queue-repair.ts). */
-  private readonly resumesRepair: boolean;
+  /** The repair that was due when the connection began (contract/queue-repair.ts). */
+  private readonly resumedRepair: DueRepair | undefined;
+  /** No later retained message has been sent to the client at QoS 2. */
+  qos2SentMs: number;
   private waiting = NO_DELIVERIES;
   private head = 0;
   /** The live messages that retained ones may pass (held-messages.ts). */
@@ -129,7 +132,8 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     this.recipient = recipientOf(session.tenant.name, session.clientId);
     this.sentSeq = this.redeliverTo = attached.sentSeq;
     this.resumedSeq = attached.lastQueuedSeq;
-    this.resumesRepair = attached.isRepairDue === true;
+    this.resumedRepair = attached.repair;
+    this.qos2SentMs = attached.repair?.leftMs ?? session.turns.clusterMs();
     this.creditMax = Math.min(this.inflightMax, session.prefetchMax) + CREDIT_AHEAD;
     if (attached.subscriptions.some(({ options }) => (options & OPTION.QUEUES_QOS0) !== 0))
       this.qos0Paths = new Qos0Paths(this, QOS0_MODE.QUEUED, attached.nextSeq);
@@ -242,6 +246,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
       this.takeSeq(seq, AWAITING.PUBCOMP);
       this.session.connection.sendAck(PUBREL, idOf(seq), 0);
     }
+    if (this.resumedRepair !== undefined) this.session.onStoredDebt('announced');
     if (this.unfinishedFilters !== null) this.session.resumeRetained(this.unfinishedFilters);
     this.unfinishedFilters = null;
     // A PULL from 0 would continue where the last push ended. The lowest possible sequence number is 1.
@@ -303,6 +308,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     if (head.qos === 0 || head.isReference || this.stateOf(id) !== AWAITING.NOTHING) return false;
     MESSAGE.read(reader);
     if (!this.session.writeStored(reader.bytes, MESSAGE, head, id, seq)) return false;
+    if (head.qos === 2 && MESSAGE.retain) this.qos2SentMs = Math.max(this.qos2SentMs, MESSAGE.publishedAtMs);
     this.takeSeq(seq, head.qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC);
     this.sentSeq = seq;
     return true;
@@ -487,6 +493,8 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     this.head++;
     const dup = seq <= this.redeliverTo ? 1 : 0;
     if (seq > this.sentSeq) this.sentSeq = seq;
+    if (qos === 2 && (retain === 1 || publication.retain))
+      this.qos2SentMs = Math.max(this.qos2SentMs, publication.publishedAtMs);
     // A redelivery is sent even if it is superseded, because the client may have begun to receive it.
     const isNeedless = !this.isNews(publication, head, seq) && dup === 0;
     if (!isNeedless && !mayRead) countDenied(session, publication);
@@ -534,10 +542,11 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   }
 
   /** Returns false if the client already has this message, or a newer one in place of a retained message. */
-  private isNews(publication: Publication, { retain, ids, isShared }: EntryHead, seq: number): boolean {
+  private isNews(publication: Publication, { qos, retain, ids, isShared }: EntryHead, seq: number): boolean {
     // A shared group's copy has no live counterpart, and does not stand for the copy of any other subscription.
     if (isShared) return true;
-    if (this.resumesRepair && seq <= this.resumedSeq && isLookedUp(publication, retain)) return false;
+    const isRepaired = qos < 2 && publication.publishedAtMs >= (this.resumedRepair?.sinceMs ?? Infinity);
+    if (isRepaired && seq <= this.resumedSeq && isLookedUp(publication, retain)) return false;
     if (this.copyBalance?.admitsStored(publication, ids) === false) return false;
     return this.session.retainedFeed?.shouldSendStored(publication, retain, ids, seq) !== false;
   }

@@ -71,7 +71,7 @@ export class InboxQueues {
       const queue = this.receiverOf(store, batch.attachment, batch.recipient);
       if (queue === undefined) continue;
       if (batch.skippedSeq > 0) queue.skipTo(batch.skippedSeq);
-      if (batch.isRepairDue) queue.session.onRepairDue();
+      if (batch.isRepairDue) queue.session.onStoredDebt('due');
       while (batch.nextDelivery()) {
         const { seq, index } = batch;
         if (!queue.takePushed(seq, batch.entry))

@@ -10,7 +10,7 @@ import {
 } from '../../../common/contract/inbox.js';
 import { writeReleased } from '../../../common/contract/inbox-messages.js';
 import { type Qos0Change, readQos0Reply, writeQos0Change } from '../../../common/contract/qos0.js';
-import { type Repair, writeRepair } from '../../../common/contract/queue-repair.js';
+import { type Repair, readRepairSince, writeRepair } from '../../../common/contract/queue-repair.js';
 import {
   type RetainedCursor,
   readCursors,
@@ -76,11 +76,10 @@ export function exchangeCursors(
   });
 }
 
-/** Stores the state of a repair. */
-export function reportRepair(to: Attachment, repair: Repair, done: (() => void) | null): void {
-  send(to, OP.INBOX_UNSUBSCRIBE, done && orDisconnect(to, done), frame =>
-    writeRepair(frame, to.attachment, repair),
-  );
+/** Stores the state of a repair. `done` receives the time of the oldest dropped message. */
+export function reportRepair(to: Attachment, repair: Repair, done: ((sinceMs: number) => void) | null): void {
+  const call = done && orDisconnect(to, body => done(body === undefined ? 0 : readRepairSince(body)));
+  send(to, OP.INBOX_UNSUBSCRIBE, call, frame => writeRepair(frame, to.attachment, repair));
 }
 
 /** Deletes subscriptions, and calls `done` when they are no longer in effect. */

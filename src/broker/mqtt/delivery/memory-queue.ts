@@ -108,6 +108,7 @@ export class MemoryQueue extends SessionQueue {
 
   /** Sends or queues a retained message for a new subscription, with RETAIN set [MQTT-3.3.1-8]. */
   offerRetained(publication: Publication, subscription: Subscription, qos: number): void {
+    publication.numberArrival();
     if (this.mustWait) this.enqueue(new QueuedMessage(publication, subscription, qos, 1));
     else this.transmit(publication, subscription, qos, 1);
   }
@@ -325,7 +326,7 @@ export class MemoryQueue extends SessionQueue {
       const admission = admissionOf(limits, waiting.count, waiting.bytes, cost);
       if (admission === 'fits') break;
       const dropped = (admission === 'displaces' && waiting.shiftLive()) || queued;
-      countQueueDrop(session, dropped, 'limits', dropped === queued ? 'newest' : 'oldest');
+      countQueueDrop(session, dropped, 'limits');
       if (dropped === queued) return false;
     }
     if (budget !== null && !budget.admit(waiting, queued.publication)) {

@@ -9,8 +9,7 @@ export function deliverQos0(session: QueueOwner, publication: Publication, subsc
   const retain = subscription.retainAsPublished && publication.retain ? 1 : 0;
   if (!connection.isBehind || connection.catchUp())
     session.write(publication, 0, 0, 0, retain, subscription.ids);
-  else if (!connection.keepQos0(publication, retain, subscription.ids))
-    drop(session, publication, subscription);
+  else if (!connection.keepQos0(publication, retain, subscription)) drop(session, publication, subscription);
   else if (publication.retain) session.onRetainedSent(publication, subscription.ids);
 }
 
@@ -27,7 +26,7 @@ export function sendHeldQos0(
 function drop(session: QueueOwner, publication: Publication, { group }: Subscription): void {
   session.connection.dropQos0(publication);
   publication.misses++;
-  if (group === null) session.onMissed(publication, 'newest');
+  if (group === null) session.onMissed(publication);
 }
 
 /** Sends a message for which the caller has found room. */

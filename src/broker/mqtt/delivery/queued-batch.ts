@@ -14,6 +14,7 @@ const HEAD = new MessageHead();
 export class QueuedBatch {
   readonly packets: PacketCopy;
   readonly subscription: Subscription;
+  private readonly arrival: number;
   /** The offset of the next message. */
   start = 0;
   /** The number of messages that are still queued, and the sum of the `costBytes` that they have by themselves. */
@@ -26,6 +27,7 @@ export class QueuedBatch {
     this.packets = batch.packetCopy(prefersV5);
     this.packets.hold();
     this.subscription = subscription;
+    this.arrival = batch.numberArrival();
     this.count = batch.count;
     this.costBytes = batch.count === 1 ? batch.costBytes : costOfBatch(batch);
   }
@@ -62,6 +64,7 @@ export class QueuedBatch {
   publicationAt(start: number): Publication {
     const copy = Publication.within(this.packets.buffer, this.locate(start)).compactCopy();
     copy.origin = this.packets.origin;
+    copy.arrival = this.arrival + start / this.packets.end;
     return copy;
   }
 

@@ -24,9 +24,6 @@ import { SendWindow } from './send-window.js';
 import type { StoredDelivery, Verdict } from './stored-delivery.js';
 import type { SubscriptionSet } from './subscription-set.js';
 
-/** How a message has left the line of those that wait for a client: from its end or before it joined, or from its head. */
-export type DropPlace = 'newest' | 'oldest';
-
 /** The session whose messages a queue sends. */
 export interface QueueOwner extends Subscriber {
   readonly identity: Identity;
@@ -45,8 +42,6 @@ export interface QueueOwner extends Subscriber {
   readonly mayHaveOrphans: boolean;
   readonly retainedFeed: RetainedFilter | null;
   readonly outputOrder: OutputGate | null;
-  /** Null unless the session is owed a message with RETAIN that was dropped (missed-messages.ts). */
-  missed: { forget(publication: Publication): void } | null;
   readonly prefetchMax: number;
   /** The value of `limits.inflightOutboundMax` for this session. */
   readonly inflightLimit: number;
@@ -55,12 +50,10 @@ export interface QueueOwner extends Subscriber {
   canWrite(): boolean;
   /** Sends the retained messages that an earlier connection has not queued for these subscriptions. */
   resumeRetained(filters: readonly string[]): void;
-  /** Sends those retained messages of these subscriptions that the session may have missed. */
-  lookUpAgain(filters: readonly string[], debt: Debt): void;
-  /** Is called when the stored queue has dropped a message with RETAIN. */
-  onRepairDue(): void;
+  /** Is called when the stored queue has dropped a message with RETAIN (retained/repair.ts). */
+  onStoredDebt(state: 'announced' | 'due'): void;
   /** Must be called for a dropped message of an ordinary subscription. The last argument is set for one from a lookup. */
-  onMissed(publication: Publication, place: DropPlace, lookedUpFor?: Subscription): void;
+  onMissed(publication: Publication, lookedUpFor?: Subscription): void;
   /** Must be called for a message with RETAIN that joins the output without `write`. */
   onRetainedSent(publication: Publication, ids: readonly number[] | null): void;
   /** Returns whether a queued message may be sent from its bytes instead of by `write`. The caller must then send it. */
@@ -85,12 +78,6 @@ export interface QueueOwner extends Subscriber {
   /** Is called when the inbox has forgotten the packet id of a QoS 2 message from the client. */
   onReleased(packetId: number): void;
   onStoreLost(reason: StoreLoss): void;
-}
-
-/** A session that has missed too many messages to name them is owed what has been retained since, up to the QoS of the missed ones. */
-export interface Debt {
-  readonly sinceMs: number;
-  readonly qosMax: number;
 }
 
 /** Keeps a retained message from repeating or undoing a live one (retained/retained-feed.ts). */

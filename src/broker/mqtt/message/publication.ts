@@ -14,6 +14,7 @@ import type { InboxTarget } from './subscriber.js';
 import type { Topic } from './topic.js';
 
 const HEAD = new MessageHead();
+let arrivals = 0;
 
 /** An INBOX_INSERT that is prepared, and must not be sent yet. */
 export interface DeferredInsert {
@@ -109,6 +110,8 @@ export class Publication extends MessageContent {
   payloadHash: number | null = null;
   /** Says whether the filter of statuses has a retained message's topic. It is null until the message is first sent. */
   mayBeStatus: boolean | null = null;
+  /** The message's place in the order in which this thread has delivered its messages, or 0 until `numberArrival`. */
+  arrival = -0;
   /** A compact copy for queues, made once. */
   private cachedCopy: Publication | null = null;
   private cachedPackets: PacketCopy | null = null;
@@ -232,7 +235,7 @@ export class Publication extends MessageContent {
   reset(): void {
     this.count = 1;
     this.isMixed = this.isInOutput = false;
-    this.innerHeadBytes = 0;
+    this.innerHeadBytes = this.arrival = 0;
     this.target = TARGET.SUBSCRIBERS;
     this.group = this.origin = null;
     this.isRemote = false;
@@ -245,11 +248,17 @@ export class Publication extends MessageContent {
     this.cachedCopy = this.cachedPackets = this.payloadHash = this.mayBeStatus = null;
   }
 
+  /** Returns `arrival`. A message must get it when it begins to wait, and its copies keep it. */
+  numberArrival(): number {
+    return (this.arrival ||= ++arrivals);
+  }
+
   /** Returns a copy for queues, so that a queued message never keeps a whole receive buffer alive. */
   compactCopy(): Publication {
     if (this.cachedCopy !== null) return this.cachedCopy;
     const copy = new Publication();
     copy.copyCompactly(this, this.topic?.topicBytes);
+    copy.arrival = this.numberArrival();
     return (this.cachedCopy = copy.cachedCopy = copy);
   }
 

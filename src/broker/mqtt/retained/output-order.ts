@@ -15,7 +15,9 @@ export interface OrderedSession extends QueueOwner {
   retainedFeed: RetainedFeed | null;
   outputOrder: OutputOrder | null;
   readonly conflated: ConflatedOutput | null;
-  /** True if the session's messages with RETAIN must be seen one by one, because of its device statuses or its missed messages. */
+  /** The times at which the subscriptions were made that have declined the earlier retained messages, by filter. */
+  readonly declinedAtMs: ReadonlyMap<string, number> | null;
+  /** True if the session's messages with RETAIN must be seen one by one, because of its device statuses or its owed topics. */
   readonly watchesRetained: boolean;
   onControl(step: OrderedStep): void;
   /** Is called for each page of retained messages that may lack earlier writes. */

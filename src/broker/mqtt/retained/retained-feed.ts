@@ -4,14 +4,12 @@ import { Fifo } from '../../../common/base/fifo.js';
 import { TIMINGS } from '../../../common/base/timings.js';
 import { STATUS, type Status } from '../../../common/contract/contract.js';
 import { decodeOrigin } from '../../../common/contract/origin.js';
-import { REPAIR } from '../../../common/contract/queue-repair.js';
 import { matches } from '../../../common/topic/topic.js';
 import { isLivePart, isStoredPart } from '../delivery/handover.js';
-import { exchangeCursors, markQueueEnd, type QueueMark, reportRepair } from '../delivery/inbox-requests.js';
+import { exchangeCursors, markQueueEnd, type QueueMark } from '../delivery/inbox-requests.js';
 import { MemoryQueue } from '../delivery/memory-queue.js';
 import { countDenied } from '../delivery/read-acl.js';
 import { type PageProgress, RetainedProgress } from '../delivery/retained-progress.js';
-import type { Debt } from '../delivery/session-queue.js';
 import { isLookedUp, markAsLookedUp } from '../message/looked-up.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
@@ -19,10 +17,11 @@ import type { Tenant } from '../message/tenant.js';
 import type { FilterPage } from './filter-page.js';
 import type { OrderedSession, OrderedStep } from './output-order.js';
 import { type InsertOutcome, RetainedInserts } from './retained-inserts.js';
-import { PAGE_BYTES, type PageReader, RetainedLookups } from './retained-lookups.js';
-import { NO_TURN, RetainedRequest, type Start } from './retained-request.js';
+import { isOfNode, PAGE_BYTES, type PageReader } from './retained-lookups.js';
+import { NO_TURN, type Repeat, RetainedRequest, type Start } from './retained-request.js';
 import { keyOf, SeenMessages } from './seen-messages.js';
-import { stateOfTenant } from './tenant-state.js';
+import { lookupsOf, stateOfTenant } from './tenant-state.js';
+import { readTopics } from './topic-reader.js';
 
 /** A page is large enough to keep a socket busy, and small enough to wait in memory. */
 const PAGE_MESSAGES = 128; // @tiny 1 4
@@ -87,6 +86,9 @@ const IDLE: State = { name: 'idle' };
  * have the same millisecond, it skips the retained one too, but looks it up again at the end. If the store still has it,
  * it is the newer one and is sent then. The same holds for a retained message that would pass an older live one.
  *
+ * These notes have a bound, beyond which only the topics of the present page are noted. Each page is then read again once
+ * its topics are watched, because it may lack a live message that was not noted.
+ *
  * A lookup can also find a message that the subscription receives live, because it was published at that moment. The
  * feed skips it. A page with a fresh message waits for a flush of the cluster, so that the live copy comes first. If
  * the live copy passes through the inbox and the retained one does not, the page also waits for the inbox's queue.
@@ -94,7 +96,7 @@ const IDLE: State = { name: 'idle' };
  * A resumed or repeated lookup cannot know those, and skips all that are stored with the client's id (contract/origin.ts).
  */
 export class RetainedFeed implements PageReader {
-  readonly seen = new SeenMessages();
+  readonly seen: SeenMessages;
   /**
    * True once a lookup was partial, so that it may lack earlier writes. The subscription began too
    * late for their live copies, so the feed's messages are compared with the store again (status/checks.ts).
@@ -134,13 +136,14 @@ export class RetainedFeed implements PageReader {
   private yieldsUntilMs = 0;
   /** True while the feed only makes up for dropped messages. */
   private isRepeat = false;
-  /** Is called if a repair of the stored queue may be incomplete. */
-  private onRepairFailed: (() => void) | null = null;
+  /** The latest repair. */
+  private repeat: Repeat | null = null;
   /** True if the last page was sent in packets that other sessions share. */
   private wasPlain = false;
 
   constructor(session: OrderedSession) {
     this.session = session;
+    this.seen = new SeenMessages(session.connection.policy.limits.connectionBufferBytesMax);
     this.awaitShare([]);
     const share = Math.ceil(session.connection.policy.limits.queueMessagesMax / QUEUE_DIVISOR);
     this.messagesMax = Math.min(PAGE_MESSAGES, share);
@@ -164,6 +167,7 @@ export class RetainedFeed implements PageReader {
   add(request: RetainedRequest, starts: readonly Start[]): void {
     const { subscribing } = this;
     request.takeEffect(starts);
+    if (request.repeat === undefined) request.effectiveMs = this.session.turns.clusterMs();
     while (subscribing.at(0)?.starts) for (const start of subscribing.shift()!.starts!) this.enqueue(start);
   }
 
@@ -207,16 +211,6 @@ export class RetainedFeed implements PageReader {
     });
   }
 
-  /** Looks subscriptions up again, because they have missed live messages with RETAIN. */
-  lookUpAgain(filters: readonly string[], debtOf: (filter: string) => Debt): void {
-    const [request, starts] = this.beginRepeat(filters);
-    this.add(
-      request,
-      starts.map(start => ({ ...start, debt: debtOf(start.subscription.filter) })),
-    );
-    this.pump();
-  }
-
   /** False if the feed waits at most for its messages to come back from the inbox. */
   get hasLookups(): boolean {
     const { subscribing, waiting, current, unsent } = this;
@@ -225,35 +219,29 @@ export class RetainedFeed implements PageReader {
   }
 
   /**
-   * Looks the subscriptions up again, because the stored queue has dropped a message with RETAIN (queue-repair.ts). The flush
-   * makes sure that the store has retained the dropped messages. The queue comes first, because its messages are older.
+   * Looks subscriptions up again, because they are owed messages (owed-topics.ts). The flush makes sure that the store has
+   * retained the dropped messages. A stored queue comes first, because its messages are older.
    */
-  repair(onFailed: () => void): void {
+  repair(filters: readonly string[], repeat: Repeat): void {
     assert(!this.hasLookups, 'a repair begins between lookups');
-    const { session } = this;
-    const wanted = session.subscriptions.where(({ declinesRetained }) => !declinesRetained);
-    const [request, starts] = this.beginRepeat(wanted.map(({ filter }) => filter));
-    this.onRepairFailed = onFailed;
-    this.state = { name: 'flushing' };
-    reportRepair(session.storedQueue!, REPAIR.RUNNING, () =>
-      session.flusher.cluster(outcome => {
-        if (session.ended) return;
-        if (outcome !== 'complete') onFailed();
-        this.add(request, outcome === 'complete' ? starts : []);
-        this.awaitQueue([]);
-      }),
-    );
-  }
-
-  private beginRepeat(filters: readonly string[]): [RetainedRequest, Start[]] {
     const { session, seen } = this;
-    const request = new RetainedRequest(NO_TURN);
+    const request = new RetainedRequest(NO_TURN, repeat);
     const start = { request, liveCount: seen.liveCount, firstSeq: seen.lastSeq + 1, cursor: NO_BYTES };
     const subscriptions = filters.flatMap(filter => session.subscriptions.get(filter) ?? []);
+    const starts = subscriptions
+      .filter(({ group }) => group === null)
+      .map(one => ({ ...start, subscription: one }));
+    this.repeat = repeat;
     this.isRepeat = true;
     this.subscribing.push(request);
-    const ordinary = subscriptions.filter(({ group }) => group === null);
-    return [request, ordinary.map(subscription => ({ ...start, subscription }))];
+    this.state = { name: 'flushing' };
+    session.flusher.cluster(outcome => {
+      if (session.ended) return;
+      if (outcome !== 'complete') repeat.onFailed();
+      this.add(request, outcome === 'complete' ? starts : []);
+      if (session.queue.isStored) this.awaitQueue([]);
+      else this.takePage([]);
+    });
   }
 
   private enqueue(start: Start): void {
@@ -331,7 +319,7 @@ export class RetainedFeed implements PageReader {
     const { qos } = current[0]!.subscription;
     if (!this.hasTurn(qos)) return;
     this.state = { name: 'looking-up' };
-    const { tenant, connection } = session;
+    const { connection } = session;
     // A page leaves room for live messages. Powers of two let sessions with similar windows share their lookups.
     const { connectionBufferBytesMax } = connection.policy.limits;
     const isPlain = this.wasPlain && qos === 0 && connectionBufferBytesMax >= 4 * PAGE_BYTES;
@@ -342,8 +330,7 @@ export class RetainedFeed implements PageReader {
     );
     const messagesMax = isPlain ? PLAIN_PAGE_MESSAGES : this.messagesMax;
     const { cursor } = current[0]!;
-    const lookups = (stateOfTenant(tenant).retainedLookups ??= new RetainedLookups(session));
-    lookups.request({ filters: filtersOf(current), messagesMax, bytesMax, cursor }, this);
+    lookupsOf(session).request({ filters: filtersOf(current), messagesMax, bytesMax, cursor }, this);
   }
 
   /** Limits the feed to its share for a while, because it may take the room of the live messages. */
@@ -451,7 +438,7 @@ export class RetainedFeed implements PageReader {
     this.mayBeOutdated ||= isPartial;
     if (isPartial) {
       session.onPartialLookup(filtersOf(current));
-      this.onRepairFailed?.();
+      this.repeat?.onFailed();
     }
     const page: Found[] = [];
     const freshMs = session.turns.clusterMs() - FRESH_MS;
@@ -477,13 +464,29 @@ export class RetainedFeed implements PageReader {
     if (status === STATUS.OK)
       this.reached = progressOf(current.slice(0, done), goesOn ? current[done] : undefined);
     const fresh = page.filter(({ publication }) => publication.publishedAtMs > freshMs);
-    const proceed = (): void => {
-      if (this.mayOvertakeInbox(fresh) || this.repeatsInserted(page)) this.awaitQueue(page);
-      else this.takePage(page);
+    const proceed = (kept: readonly Found[]): void => {
+      if (this.mayOvertakeInbox(fresh) || this.repeatsInserted(kept)) this.awaitQueue(kept);
+      else this.takePage(kept);
     };
-    if (fresh.length === 0) return proceed();
+    this.seen.watch(() => page.map(topicOf), this.inInbox);
     this.state = { name: 'flushing' };
-    session.flusher.cluster(proceed);
+    if (this.seen.isIncomplete) this.confirm(page, [], proceed);
+    else if (fresh.length > 0) session.flusher.cluster(() => proceed(page));
+    else proceed(page);
+  }
+
+  /** Adds to `kept` the messages that the store still has. The session has been offered those that have replaced the others. */
+  private confirm(page: readonly Found[], kept: Found[], done: (kept: readonly Found[]) => void): void {
+    if (page.length === 0) return done(kept);
+    readTopics(this.session, page.map(topicOf), PAGE_BYTES, values => {
+      const unread = page.findIndex(found => !values.has(topicOf(found)));
+      for (const found of unread < 0 ? page : page.slice(0, unread)) {
+        const value = values.get(topicOf(found));
+        if (value !== undefined && keyOf(value) === keyOf(found.publication)) kept.push(found);
+        else found.start.request.endMessage();
+      }
+      this.confirm(unread < 0 ? [] : page.slice(unread), kept, done);
+    });
   }
 
   /** Returns whether a subscription takes older messages now, at QoS 0, and `admit` would pass them all. */
@@ -491,7 +494,7 @@ export class RetainedFeed implements PageReader {
     const { session } = this;
     const { subscription, request, tie } = start;
     if (subscription.qos > 0 || subscription.ids !== null || tie !== undefined) return false;
-    if (skipsOwn(start) || start.debt !== undefined) return false;
+    if (skipsOwn(start) || request.repeat !== undefined) return false;
     if (!request.step.hasResponded || !this.seen.isEmpty || this.mayBeOutdated) return false;
     if (session.queue.isStored || session.watchesRetained || session.conflated?.hasWaiting) return false;
     return (session.readAcl?.extentOf(subscription.filter) ?? 'all') === 'all' && this.isWanted(start);
@@ -577,7 +580,8 @@ export class RetainedFeed implements PageReader {
     const { session, seen } = this;
     const { subscription } = start;
     if (start.tie !== undefined && start.tie.key !== keyOf(publication)) return false;
-    if (!isOwed({ publication, start })) return false;
+    if (qosOf({ publication, start }) === 2 && seen.mayLack(publication, start.request.effectiveMs))
+      return false;
     const { origin } = publication;
     if (origin !== null && skipsOwn(start) && decodeOrigin(origin).clientId === session.clientId)
       return false;
@@ -593,6 +597,7 @@ export class RetainedFeed implements PageReader {
 
   private isSuperseded(publication: Publication, start: Start | undefined): boolean {
     const { seen, session } = this;
+    if (start?.request.repeat?.owes(publication, start.subscription) === false) return true;
     const current = start && session.subscriptions.get(start.subscription.filter);
     const result = seen.supersedes(publication, start, current);
     if (result === true) return true;
@@ -620,9 +625,12 @@ export class RetainedFeed implements PageReader {
   sendResponded(): void {
     const { unsent, session } = this;
     while (unsent.at(0)?.start.request.step.hasResponded) {
-      const found = unsent.shift()!;
+      const found = unsent.at(0)!;
       const { publication, start } = found;
       const qos = qosOf(found);
+      // Only a message that has left the overflow settles its topic.
+      if (start.request.repeat !== undefined && session.connection.overflow !== null) return;
+      unsent.shift();
       start.request.endMessage();
       if (!this.admit(found)) continue;
       const { subscription } = start;
@@ -661,7 +669,7 @@ export class RetainedFeed implements PageReader {
     this.hasRefusal ||= outcome !== 'stored';
     if (outcome === 'failed') {
       this.reached = undefined;
-      this.onRepairFailed?.();
+      this.repeat?.onFailed();
     }
     if (--this.inserting === 0) {
       const reached = this.takeReached();
@@ -721,13 +729,7 @@ function skipsOwn({ subscription, request, tie }: Start): boolean {
   return subscription.noLocal && request.step === NO_TURN && tie === undefined;
 }
 
-/** Returns false for a message that a lookup for dropped messages need not make up for. */
-function isOwed(found: Found): boolean {
-  const { debt } = found.start;
-  return (
-    debt === undefined || (found.publication.publishedAtMs >= debt.sinceMs && qosOf(found) <= debt.qosMax)
-  );
-}
+const topicOf = ({ publication }: Found): string => publication.topicBytes.toString('utf8');
 
 function qosOf({ publication, start }: Found): number {
   return Math.min(publication.qos, start.subscription.qos);
@@ -738,6 +740,9 @@ function qosOf({ publication, start }: Found): number {
  * `$SYS/`. Only the first may have a cursor.
  */
 function canShareLookup({ subscription: one }: Start, { subscription: other, cursor }: Start): boolean {
-  const isOfNode = ({ filter }: Subscription) => filter.startsWith('$SYS/');
-  return cursor.length === 0 && (one.qos === 0) === (other.qos === 0) && isOfNode(one) === isOfNode(other);
+  return (
+    cursor.length === 0 &&
+    (one.qos === 0) === (other.qos === 0) &&
+    isOfNode(one.filter) === isOfNode(other.filter)
+  );
 }

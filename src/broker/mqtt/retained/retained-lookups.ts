@@ -29,6 +29,9 @@ export interface Lookup {
   readonly cursor: Buffer;
 }
 
+/** Returns whether each node has its own messages for a filter. Such filters share no lookup with others. */
+export const isOfNode = (filter: string): boolean => filter.startsWith('$SYS/');
+
 export interface PageReader {
   readonly tenant: Tenant;
   /** Takes the pages of the first filters, which it shares with other readers. There are none unless the status is OK. */

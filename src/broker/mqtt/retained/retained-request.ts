@@ -1,7 +1,14 @@
 import { assert } from '../../../common/base/assert.js';
-import type { Debt } from '../delivery/session-queue.js';
+import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
 import type { OrderedStep } from './output-order.js';
+
+/** Limits a lookup that makes up for dropped messages. */
+export interface Repeat {
+  owes(found: Publication, subscription: Subscription): boolean;
+  /** Is called if the lookup may be incomplete. */
+  onFailed(): void;
+}
 
 /** A new subscription, and the point from which it has received live messages. */
 export interface Start {
@@ -16,8 +23,6 @@ export interface Start {
   firstSeq: number | undefined;
   /** The position at which the lookup continues. It is empty at the beginning. */
   cursor: Buffer;
-  /** Limits a lookup that makes up for dropped messages. */
-  readonly debt?: Debt;
   /** A message that was skipped because of a live one. The lookup then asks only whether it is still retained. */
   readonly tie?: { readonly topic: string; readonly key: string };
 }
@@ -33,6 +38,9 @@ let requests = 0;
 /** The progress of the retained messages of one SUBSCRIBE. */
 export class RetainedRequest {
   readonly step: Turn;
+  readonly repeat: Repeat | undefined;
+  /** The cluster time at which the SUBSCRIBE took effect. Later messages have come live. */
+  effectiveMs = Number.POSITIVE_INFINITY;
   /** Rises with each SUBSCRIBE of this thread. */
   readonly number = ++requests;
   /** The subscriptions that get retained messages. Null until the SUBSCRIBE is in effect. */
@@ -46,8 +54,9 @@ export class RetainedRequest {
   /** False once live messages have stopped waiting for the retained ones. */
   holdsLive = true;
 
-  constructor(step: Turn) {
+  constructor(step: Turn, repeat?: Repeat) {
     this.step = step;
+    this.repeat = repeat;
   }
 
   get isDone(): boolean {

@@ -3,8 +3,9 @@ import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
 import type { Start } from './retained-request.js';
 
-/** The most topics for which a newer live message is remembered, and the most own messages that are remembered. */
-const SEEN_MAX = 4096;
+/** The approximate memory of a note. */
+const NOTE_BYTES = 256; // @tiny 65536 524288
+const NOTHING = new Map<string, unknown>();
 /** The most copies of one live message that are remembered. */
 const COPIES_MAX = 32;
 
@@ -36,6 +37,41 @@ export class SeenMessages {
   /** The keys of the messages that the session has published to its own subscriptions, oldest first. */
   private own: Set<string> | null = null;
 
+  /** The most topics that are noted unless they are watched, and the most own messages. */
+  private readonly countMax: number;
+  /** The time of the oldest message that has found the notes full. */
+  private incompleteFromMs = Number.POSITIVE_INFINITY;
+  /** The topics of the feed's page, and of its messages in the inbox. The former are listed only when they are needed. */
+  private page: ReadonlySet<string> | (() => string[]) = () => [];
+  private inInbox: ReadonlyMap<string, unknown> = NOTHING;
+  /** The topics that are noted only because they are watched. */
+  private watched: string[] = [];
+
+  constructor(bytesMax: number) {
+    this.countMax = Math.ceil(bytesMax / NOTE_BYTES);
+  }
+
+  get isIncomplete(): boolean {
+    return this.incompleteFromMs !== Number.POSITIVE_INFINITY;
+  }
+
+  /** Returns whether a message is newer than a subscription, and may have come live without a note. */
+  mayLack({ publishedAtMs }: Publication, subscribedMs: number): boolean {
+    return publishedAtMs > subscribedMs && publishedAtMs >= this.incompleteFromMs;
+  }
+
+  /** Notes these topics from now on, even beyond the bound, in place of those of the last call. */
+  watch(page: () => string[], inInbox: ReadonlyMap<string, unknown>): void {
+    this.page = page;
+    this.inInbox = inInbox;
+    this.watched = this.watched.filter(topic => inInbox.has(topic) || !this.latest!.delete(topic));
+  }
+
+  private isWatched(topic: string): boolean {
+    if (typeof this.page === 'function') this.page = new Set(this.page());
+    return this.page.has(topic) || this.inInbox.has(topic);
+  }
+
   /** True if no message has been noted. */
   get isEmpty(): boolean {
     return this.latest === null && this.own === null;
@@ -55,18 +91,21 @@ export class SeenMessages {
     const last = latest.get(topic);
     // The inbox lags behind the live path, so its message may be older than the one that is noted.
     if (last !== undefined && atMs < last.atMs) return;
+    if (last === undefined && latest.size >= this.countMax) {
+      this.incompleteFromMs = Math.min(this.incompleteFromMs, atMs);
+      if (!this.isWatched(topic)) return;
+      this.watched.push(topic);
+    }
     const copies = last?.atMs === atMs ? last.copies : [];
     const count = seq === 0 ? ++this.liveCount : 0;
     if (copies.push({ hash: hashOfPayload(publication), ids, seq, count }) > COPIES_MAX) copies.shift();
-    latest.delete(topic);
     latest.set(topic, { atMs, copies });
-    if (latest.size > SEEN_MAX) for (const oldest of latest.keys()) return void latest.delete(oldest);
   }
 
   /** Notes that the session published a message with RETAIN that matches one of its subscriptions. */
   noteOwn(publication: Publication): void {
     const own = (this.own ??= new Set()).add(keyOf(publication));
-    if (own.size > SEEN_MAX) for (const oldest of own) return void own.delete(oldest);
+    if (own.size > this.countMax) for (const oldest of own) return void own.delete(oldest);
   }
 
   isOwn(publication: Publication): boolean {

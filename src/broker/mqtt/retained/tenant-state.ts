@@ -1,6 +1,7 @@
+import type { QueueOwner } from '../delivery/session-queue.js';
 import type { Tenant } from '../message/tenant.js';
 import type { RetainedInserts } from './retained-inserts.js';
-import type { RetainedLookups } from './retained-lookups.js';
+import { RetainedLookups } from './retained-lookups.js';
 
 /** The state that the sessions of one tenant share on a thread. It lasts as long as the `Tenant` object. */
 class TenantState {
@@ -20,4 +21,8 @@ export function stateOfTenant(tenant: Tenant): TenantState {
   let state = STATES.get(tenant);
   if (state === undefined) STATES.set(tenant, (state = new TenantState()));
   return state;
+}
+
+export function lookupsOf(session: QueueOwner): RetainedLookups {
+  return (stateOfTenant(session.tenant).retainedLookups ??= new RetainedLookups(session));
 }

@@ -271,7 +271,7 @@ export class ClientConnection extends Connection implements WorkWaiter {
   }
 
   onMissed(publication: Publication): void {
-    this.session?.onMissed(publication, 'newest');
+    this.session?.onMissed(publication);
   }
 
   // -- closing -----------------------------------------------------------------------------------------------

@@ -232,7 +232,7 @@ function removeSession(session: Session): void {
   for (const filter of session.subscriptions.filters()) detach(session, filter);
   queue.close();
   session.conflated?.leave();
-  session.missed?.close();
+  session.repair?.close();
   dispatcher.gates.onEnded(session);
   session.outputOrder?.release();
   assert(session.subscriptions.size === 0, 'an ended session has no subscriptions');

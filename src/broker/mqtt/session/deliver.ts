@@ -15,11 +15,11 @@ export function deliverTo(
 ): boolean {
   const { qos, retain } = publication;
   let subscription = matched;
-  session.missed?.forget(publication);
   if (isOwn) {
     session.conflated?.noteOwn(publication);
     if (retain) session.retainedFeed?.seen.noteOwn(publication);
     if (subscription.noLocal) {
+      session.connection.owed?.settle(publication.topic!.name);
       publication.misses++; // [MQTT-3.8.3-3]
       return true;
     }
@@ -58,7 +58,7 @@ export function deliverBatchTo(
   isOwn: boolean,
 ): boolean {
   if (isOwn || session.outputOrder !== null || session.queue.qos0Paths?.isMoving) return false;
-  if (session.missed !== null || (batch.qos === 0 && session.conflated?.isBehind)) return false;
+  if (session.connection.owed !== null || (batch.qos === 0 && session.conflated?.isBehind)) return false;
   if (batch.retain && (batch.qos === 0 || session.retainedFeed !== null)) return false;
   if (batch.qos > 0) return subscription.qos > 0 && session.queue.offerBatch(batch, subscription);
   // A tap may have stored the messages for a bridge.

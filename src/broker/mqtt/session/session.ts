@@ -17,9 +17,8 @@ import { ConflatedOutput } from '../delivery/conflated-output.js';
 import { InboxQueue } from '../delivery/inbox-queue.js';
 import { releaseReceived } from '../delivery/inbox-requests.js';
 import { MemoryQueue } from '../delivery/memory-queue.js';
-import { MissedMessages } from '../delivery/missed-messages.js';
 import type { ReadAcl } from '../delivery/read-acl.js';
-import type { Debt, DropPlace, SessionQueue } from '../delivery/session-queue.js';
+import type { SessionQueue } from '../delivery/session-queue.js';
 import { SubscriptionSet } from '../delivery/subscription-set.js';
 import type { Gate } from '../dispatch/queue-gates.js';
 import { TARGET } from '../message/kind.js';
@@ -35,7 +34,7 @@ import type { Flusher } from '../publish/flusher.js';
 import { Publisher } from '../publish/publisher.js';
 import { submitByKind } from '../publish/retain-step.js';
 import { type OrderedStep, OutputOrder, respondInOrder } from '../retained/output-order.js';
-import { QueueRepair } from '../retained/queue-repair.js';
+import { Repair } from '../retained/repair.js';
 import { RetainedFeed } from '../retained/retained-feed.js';
 import type { Watch, WatchedSession } from '../status/watches.js';
 import type { Turns } from '../thread/turns.js';
@@ -83,8 +82,6 @@ export class Session extends Publisher implements WatchedSession {
   outputOrder: OutputOrder | null = null;
   /** Null unless the session is clean, and has had conflated topics. */
   conflated: ConflatedOutput | null = null;
-  missed: MissedMessages | null = null;
-  /** The times at which the subscriptions were made that have declined the earlier retained messages, by filter. */
   declinedAtMs: Map<string, number> | null = null;
   statusWatch: Watch | null = null;
   /** True once CONNACK has been sent. */
@@ -473,29 +470,30 @@ export class Session extends Publisher implements WatchedSession {
     (this.retainedFeed ??= new RetainedFeed(this)).resume(filters);
   }
 
-  lookUpAgain(filters: readonly string[], { sinceMs, qosMax }: Debt): void {
-    const debtOf = (filter: string) => ({
-      sinceMs: Math.max(sinceMs, this.declinedAtMs?.get(filter) ?? 0),
-      qosMax,
-    });
-    (this.retainedFeed ??= new RetainedFeed(this)).lookUpAgain(filters, debtOf);
+  /** Null unless the session is owed topics. */
+  get repair(): Repair | null {
+    return this.connection.owed as Repair | null;
   }
 
-  onRepairDue(): void {
-    QueueRepair.request(this);
+  private openRepair(): Repair {
+    return (this.connection.owed = this.repair ?? new Repair(this, this.sessions.repairs));
   }
 
-  onMissed(publication: Publication, place: DropPlace, lookedUpFor?: Subscription): void {
+  onStoredDebt(state: 'announced' | 'due'): void {
+    if (!this.ended) this.openRepair().onStoredDebt(state);
+  }
+
+  onMissed(publication: Publication, lookedUpFor?: Subscription): void {
     if (lookedUpFor === undefined) this.retainedFeed?.onLiveDropped();
-    const isState = publication.retain || lookedUpFor !== undefined || this.missed?.isSuccessor(publication);
-    if (!isState || this.ended || this.connection.socket.bridge !== undefined) return;
-    (this.missed ??= new MissedMessages(this, this.sessions.missed)).note(publication, place, lookedUpFor);
+    const isState = publication.retain || lookedUpFor !== undefined;
+    if (isState && !this.ended && this.connection.socket.bridge === undefined)
+      this.openRepair().owe(publication, lookedUpFor?.filter);
   }
 
   /** Continues all output that has waited for the socket, for the window or for a rate. */
   resumeSending(): void {
     this.queue.resume();
-    this.missed?.pump();
+    this.repair?.pump();
     this.conflated?.pump();
   }
 
@@ -543,7 +541,6 @@ export class Session extends Publisher implements WatchedSession {
     ids: readonly number[] | null,
   ): boolean {
     const { overflow } = this.connection;
-    this.missed?.onWritten(publication);
     if (publication.retain) {
       if (dup === 0 && !this.sessions.statuses.admits(this, publication, qos, ids)) return false;
     } else if (publication.topic === null && retain === 0) this.onQueuedUnretained(publication);
@@ -577,7 +574,7 @@ export class Session extends Publisher implements WatchedSession {
 
   takesBytes(bytes: Uint8Array, { retain, topicStart, topicEnd, publishedAtMs }: MessageHead): boolean {
     const { statuses } = this.sessions;
-    if (this.connection.overflow !== null || this.missed !== null) return false;
+    if (this.connection.overflow !== null || this.connection.owed !== null) return false;
     if (retain) return statuses.ignores(this, bytes, topicStart, topicEnd);
     if (!statuses.topics.isEmpty)
       statuses.topics.onUnretained(this.tenant, bytes, topicStart, topicEnd, publishedAtMs);
@@ -589,7 +586,7 @@ export class Session extends Publisher implements WatchedSession {
   }
 
   get watchesRetained(): boolean {
-    return this.missed !== null || this.sessions.statuses.watchesSession(this);
+    return this.repair !== null || this.sessions.statuses.watchesSession(this);
   }
 
   onPartialLookup(filters: readonly string[]): void {

@@ -11,13 +11,13 @@ import { Conflation } from '../delivery/conflation.js';
 import { GroupMoves } from '../delivery/group-moves.js';
 import { InboxQueues } from '../delivery/inbox-queues.js';
 import type { MemoryQueues } from '../delivery/memory-queue.js';
-import { MissedBudget } from '../delivery/missed-messages.js';
 import { QueueBudget } from '../delivery/queue-budget.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
 import { Publication } from '../message/publication.js';
 import type { ThreadHooks } from '../monitor/shard-monitor.js';
 import type { Cluster } from '../publish/cluster.js';
 import type { Flusher } from '../publish/flusher.js';
+import { Repairs } from '../retained/repair.js';
 import type { Router } from '../routing/router.js';
 import type { Statuses } from '../status/statuses.js';
 import type { ShardTenants } from '../tenants/shard-tenants.js';
@@ -67,7 +67,7 @@ export class ShardSessions extends SessionIndex<Session> {
   readonly inboxQueues: InboxQueues;
   readonly statuses: Statuses;
   readonly conflation: Conflation;
-  readonly missed: MissedBudget;
+  readonly repairs: Repairs;
   /** These two are null until the node has a queue of jobs. */
   queues: QueueFilters | null = null;
   queueMembers: QueueMembers | null = null;
@@ -93,8 +93,8 @@ export class ShardSessions extends SessionIndex<Session> {
     this.memoryQueues = { budget, moves: new GroupMoves(io, budget) };
     this.inboxQueues = new InboxQueues(io.turns, io.pressure);
     this.statuses = parts.statuses;
+    this.repairs = new Repairs(io.ledger.accounts.missed);
     this.conflation = new Conflation(io, parts.dispatcher);
-    this.missed = new MissedBudget(io.ledger.accounts.missed);
   }
 
   get turns(): Turns {
@@ -138,7 +138,7 @@ export class ShardSessions extends SessionIndex<Session> {
     this.memoryQueues.moves.tick();
     this.memoryQueues.budget.tick();
     this.io.overflows.tick(this.memoryQueues.budget.freeShare());
-    this.missed.tick();
+    this.repairs.tick();
     this.conflation.tick();
     this.inboxQueues.tick();
     this.statuses.tick();

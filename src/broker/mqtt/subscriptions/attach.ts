@@ -54,7 +54,7 @@ export function detach(session: Session, text: string): boolean {
   if (old === undefined) return false;
   session.subscriptions.delete(text);
   session.declinedAtMs?.delete(text);
-  if (old.group === null) session.missed?.onUnsubscribed(old);
+  if (old.group === null) session.repair?.onUnsubscribed(old);
   endRetained(session, old);
   countSubscription(session, -1);
   const filter = parseFilter(text, io.topicLimits) as Filter;

@@ -16,7 +16,7 @@ import {
 } from '../../../common/contract/inbox.js';
 import type { Placement } from '../../../common/contract/placement.js';
 import { readPlacement, writePlacement } from '../../../common/contract/placement.js';
-import { REPAIR, type Repair } from '../../../common/contract/queue-repair.js';
+import { type DueRepair, writeDueRepair } from '../../../common/contract/queue-repair.js';
 import { readDeduplicationId } from '../../../common/contract/will.js';
 import { copyOf } from '../../kv/keys.js';
 import type { CommandKind } from './commands.js';
@@ -66,17 +66,14 @@ export const ATTACH = {
 export function writeAttachDone(
   output: ByteWriter,
   attached: Attached,
-  {
-    instance,
-    lastAttachment,
-    repair,
-  }: { readonly instance: number; readonly lastAttachment: number; readonly repair: Repair },
+  { instance, lastAttachment }: { readonly instance: number; readonly lastAttachment: number },
   lastQueuedSeq: number,
   answers: Answers | undefined,
+  repair?: DueRepair,
 ): void {
   writeAttached(output.u8(ATTACH.DONE).u8(STATUS.OK), attached);
   output.u53(instance).u53(lastAttachment).u53(lastQueuedSeq);
-  if (repair === REPAIR.DUE || answers !== undefined) output.u8(Number(repair === REPAIR.DUE));
+  if (repair !== undefined || answers !== undefined) writeDueRepair(output, repair);
   if (answers !== undefined) writeAnswers(output, answers);
 }
 

@@ -89,7 +89,7 @@ export class SessionLifecycle {
     let session = this.sessions.load(tenant, clientId, writer);
     if (session?.isAttached && isSame(session, claim)) {
       // The same ATTACH was proposed again because its first output was lost.
-      this.respond(output, session, !session.isNew, nowMs, writer);
+      this.respond(output, session, !session.isNew, nowMs, nowMs, writer);
       return;
     }
     const isOfOther = session !== undefined && belongsToOther(session, request, this.meta.version);
@@ -110,6 +110,7 @@ export class SessionLifecycle {
     }
     if (session === undefined && request.expirySeconds === 0) return writeNotAttached(output, STATUS.OK);
     const isPresent = session !== undefined;
+    const leftMs = session?.isAttached === false ? session.detachedAtMs : nowMs;
     if (session === undefined) session = this.sessions.create(tenant, clientId, this.meta);
     else this.resume(session, nowMs, writer);
     const lastAttachment = this.meta.nextNumber();
@@ -118,7 +119,7 @@ export class SessionLifecycle {
     if (owner !== undefined) session.owner = withoutOverride(owner);
     this.sessions.addAttached(session);
     this.storeRequest(session, request, input, writer);
-    this.respond(output, session, isPresent, nowMs, writer);
+    this.respond(output, session, isPresent, leftMs, nowMs, writer);
   }
 
   /** Writes the refusal of another user's request and returns true, unless that request ends an abandoned session. */
@@ -170,6 +171,7 @@ export class SessionLifecycle {
     output: ByteWriter,
     session: SessionRecord,
     isPresent: boolean,
+    leftMs: number,
     nowMs: number,
     reader: KvReader,
   ): void {
@@ -189,7 +191,8 @@ export class SessionLifecycle {
       pendingPubrels,
       hasQueueLimits: session.queueLimits !== undefined,
     };
-    writeAttachDone(output, attached, session, this.lastQueuedSeq(session, nowMs, reader), answers);
+    const repair = session.repair === REPAIR.DUE ? { sinceMs: session.repairSinceMs, leftMs } : undefined;
+    writeAttachDone(output, attached, session, this.lastQueuedSeq(session, nowMs, reader), answers, repair);
   }
 
   /** Returns the last message that the dispatcher would push, or 0. The end of a long queue is assumed to be one. */

@@ -79,6 +79,8 @@ export class SessionRecord {
   mayHaveQos0 = false;
   /** From storage format 16 on. */
   repair: Repair = REPAIR.NONE;
+  /** The time of the oldest message that the repair must make up for, or 0 if it is unknown. From storage format 17 on. */
+  repairSinceMs = NO_TIME;
   /** No QoS 0 entry has a lower sequence number. It only shortens a search, and is not stored. */
   oldestQos0Seq = 0;
   /** The id of the source from which the session was imported, or 0 if it was not imported. */
@@ -153,7 +155,7 @@ export class SessionRecord {
    * lastAttachment, u32 expirySeconds, u32 willDelaySeconds, u53 detachedAtMs, u53 willDueMs, u53 nextSeq, u53 sentSeq, u32
    * queueMessages, u53 queueBytes, then as the flags say [u53 source], [QueueLimits], [u53 connectedMs], and last
    * [u53 grownFromBytes], [u8 further flags, unless they are 0], and as those say [text owner], [Filters
-   * skippedBy]. A record with such a field always has grownFromBytes, because the reader could not tell otherwise.
+   * skippedBy], and [u53 repairSinceMs, unless it is 0]. A record with such a field always has grownFromBytes, because the reader could not tell otherwise.
    */
   read(reader: ByteReader): this {
     const flags = reader.u8();
@@ -190,6 +192,7 @@ export class SessionRecord {
     this.repair = ((further >> REPAIR_SHIFT) & 3) as Repair;
     this.owner = (further & HAS_OWNER) === 0 ? NOBODY : reader.text();
     this.skippedBy = (further & IS_SKIPPED) === 0 ? NO_GROUPS : readFilters(reader);
+    this.repairSinceMs = reader.remaining > 0 ? reader.u53() : NO_TIME;
     return this;
   }
 
@@ -215,7 +218,7 @@ export class SessionRecord {
     const furtherFields =
       (this.owner === NOBODY ? 0 : HAS_OWNER) | (this.skippedBy.length === 0 ? 0 : IS_SKIPPED);
     if (this.grownFromBytes !== NOT_GROWN) writer.u53(this.grownFromBytes);
-    else if (furtherFields !== 0) writer.u53(STORED_NOT_GROWN);
+    else if (furtherFields !== 0 || this.repairSinceMs > 0) writer.u53(STORED_NOT_GROWN);
     const further =
       furtherFields |
       (this.followsLimit ? FOLLOWS_LIMIT : 0) |
@@ -225,6 +228,7 @@ export class SessionRecord {
     if (further !== 0) writer.u8(further);
     if (this.owner !== NOBODY) writer.text(this.owner);
     if (this.skippedBy.length > 0) writeFilters(writer, this.skippedBy);
+    if (this.repairSinceMs > 0) writer.u53(this.repairSinceMs);
   }
 }
 

@@ -57,6 +57,8 @@ export const ORDERED_GROUPS_VERSION = 17;
 export const ANSWERS_VERSION = 17;
 /** A range records its outages, and they do not count as the absence of a client (inbox/state/downtime.ts). */
 export const DOWNTIME_VERSION = 17;
+/** A session keeps the time of the oldest retained message that its queue has dropped (contract/queue-repair.ts). */
+export const REPAIR_TIME_VERSION = 17;
 
 /** The version of the previous release, and the lowest that is served. An older range is converted first (migrate/conversion.ts). */
 export const RANGE_VERSION_MIN = 16;

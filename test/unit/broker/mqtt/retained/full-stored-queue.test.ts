@@ -132,6 +132,28 @@ describe.for(['newest', 'oldest'] as const)('a stored queue that drops the %s', 
     expect(metersOf(read(viewer))).toEqual([...stateOf(3, 1)]);
   });
 
+  it('repeats nothing from before its first drop, also after a crash', () => {
+    const viewer = subscribe({ queueDropPolicy });
+    send('m/command', 1, { retain: true });
+    leave(read(viewer, 1));
+    overflow(30);
+    broker = broker.crashed();
+    expect(new Map(metersOf(read()))).toEqual(stateOf(30, 2));
+  });
+
+  it('sends each message of QoS 2 once, whether it was queued or dropped', () => {
+    const first = subscribe({ queueDropPolicy, inflightOutboundMax: 100 }, 'm/#', { qos: 2 });
+    leave(first);
+    broker.advance(100);
+    for (const at of range(30)) publisher.publish(`m/${at}`, `${at}`, { qos: 2, retain: true });
+    const viewer = broker.connect(VIEWER);
+    const received = range(20).flatMap(() => {
+      broker.advance(100);
+      return viewer.receive();
+    });
+    expect(received.map(Number).sort((one, other) => one - other)).toEqual(range(30));
+  });
+
   it('repeats nothing for a shared subscription', () => {
     const viewer = subscribe({ queueDropPolicy }, '$share/group/m/#');
     overflow(30);

@@ -1,0 +1,199 @@
+/**
+ * What waits for a session, and in which order it is sent.
+ *
+ * 1. **The unwritten bytes** (output/backlog.ts) are encoded, and are never dropped.
+ * 2. **The line** has the messages in the order of their arrival. Its head is the connection's overflow
+ *    (connection/overflow.ts). QoS 1 and 2 messages join that from the session's queue, in memory or in the store
+ *    (delivery/session-queue.ts), when they get a packet id, so QoS 0 messages pass a full window. After a SUBSCRIBE,
+ *    messages are first held behind its retained ones (held-messages.ts).
+ * 3. **The owed topics** are those on which the line has dropped a message with RETAIN. Their values are read from the
+ *    store, and are sent only when the line is empty (repair.ts), so they can be neither outdated nor overtaken. A viewer's
+ *    conflated topics are owed too, but as a position in an order that the viewers share (delivery/conflation.ts).
+ *
+ * Two rules keep the set, wherever the message has waited: a drop makes its topic owed, and sending a message that has
+ * arrived later settles the topic. An UNSUBSCRIBE settles what only its subscription was owed.
+ *
+ * The names take at most `connectionBufferBytesMax`, and count in the ledger. Beyond that, and after a drop from a stored
+ * queue, the session is owed what has been retained since the first such drop. A lookup by time cannot find a deletion, or
+ * tell whether a message of QoS 2 was sent, so half of the room is kept for their names. If one of them does not fit, the
+ * client is disconnected when it has caught up.
+ */
+import { matches } from '../../../common/topic/topic.js';
+import { ordinarySubscriptionsTo } from '../delivery/read-acl.js';
+import { isLookedUp } from '../message/looked-up.js';
+import type { Publication } from '../message/publication.js';
+import type { Subscription } from '../message/subscription.js';
+import type { MemoryAccount } from '../thread/memory-ledger.js';
+import type { OrderedSession } from './output-order.js';
+
+/** The approximate memory of an entry, without its topic. */
+const ENTRY_BYTES = 128;
+const NEVER = Number.POSITIVE_INFINITY;
+
+/** The dropped messages of one topic. A further drop replaces the object. */
+export interface Debt {
+  /** The `arrival` and the QoS of the newest, and the time of the oldest. */
+  readonly arrival: number;
+  readonly qos: number;
+  readonly sinceMs: number;
+  /** False if the newest is a deletion, or would have been sent at QoS 2. */
+  readonly mayLoseName: boolean;
+  /** The filter for which a lookup had found them. It is undefined for live messages. */
+  readonly lookedUpFor: string | undefined;
+}
+
+/** The dropped messages that have no names. */
+export class UnnamedDebt {
+  readonly filters = new Set<string>();
+  /** The time of the oldest message, by the QoS with which it was published. */
+  readonly sinceMs = [NEVER, NEVER, NEVER];
+
+  add(filters: Iterable<string>, qos: number, sinceMs: number): void {
+    for (const filter of filters) this.filters.add(filter);
+    this.sinceMs[qos] = Math.min(this.sinceMs[qos]!, sinceMs);
+  }
+}
+
+export class OwedTopics {
+  readonly session: OrderedSession;
+  protected readonly named = new Map<string, Debt>();
+  protected unnamed: UnnamedDebt | null = null;
+  /** True once a debt that needs its name has lost it. */
+  protected isIncomplete = false;
+  /**
+   * The time of each topic's last message that was sent without RETAIN or at QoS 2, which a lookup by time must neither undo
+   * nor repeat. Null until such a lookup is to be expected.
+   */
+  private settledMs: Map<string, number> | null = null;
+  /** A message up to this time may have been sent at QoS 2, although `settledMs` lacks it. */
+  private qos2SentMs = NEVER;
+  private readonly account: MemoryAccount;
+  private namedBytes = 0;
+  private settledBytes = 0;
+
+  constructor(session: OrderedSession, account: MemoryAccount) {
+    this.session = session;
+    this.account = account;
+  }
+
+  get bytes(): number {
+    return this.namedBytes + this.settledBytes;
+  }
+
+  private get bytesMax(): number {
+    return this.session.connection.policy.limits.connectionBufferBytesMax;
+  }
+
+  /** Must be called for each dropped message with RETAIN. */
+  owe(publication: Publication, lookedUpFor: string | undefined): void {
+    const topic = nameOf(publication);
+    const { qos, payloadBytes, publishedAtMs } = publication;
+    const arrival = publication.numberArrival();
+    const old = this.named.get(topic);
+    const isOnce = qos === 2 && ordinarySubscriptionsTo(this.session, topic).some(one => one.qos === 2);
+    const debt = {
+      ...(old !== undefined && old.arrival > arrival
+        ? old
+        : { arrival, qos, mayLoseName: payloadBytes > 0 && !isOnce }),
+      sinceMs: Math.min(publishedAtMs, old?.sinceMs ?? NEVER),
+      lookedUpFor: old === undefined || old.lookedUpFor === lookedUpFor ? lookedUpFor : undefined,
+    };
+    if (old === undefined) {
+      const bytesMax = debt.mayLoseName ? this.bytesMax / 2 : this.bytesMax;
+      if (this.namedBytes + bytesOf(topic) > bytesMax) return this.oweUnnamed(topic, debt);
+      this.charge(bytesOf(topic), 0);
+    }
+    this.named.set(topic, debt);
+    this.account.trim();
+  }
+
+  private oweUnnamed(topic: string, { qos, sinceMs, mayLoseName }: Debt): void {
+    const filters = ordinarySubscriptionsTo(this.session, topic).map(({ filter }) => filter);
+    this.isIncomplete ||= !mayLoseName;
+    this.expectLookupByTime();
+    (this.unnamed ??= new UnnamedDebt()).add(filters, qos, sinceMs);
+  }
+
+  protected expectLookupByTime(): void {
+    if (this.settledMs !== null) return;
+    this.settledMs = new Map();
+    this.qos2SentMs = this.session.storedQueue?.qos2SentMs ?? NEVER;
+  }
+
+  /** Must be called for each message that enters the output, with the QoS and the flag with which it is sent. */
+  onSent(publication: Publication, qos: number, retain: number): void {
+    const topic = nameOf(publication);
+    const isFound = isLookedUp(publication, retain);
+    // A lookup may have read its message before the dropped one arrived.
+    if (!isFound && publication.numberArrival() > (this.named.get(topic)?.arrival ?? NEVER))
+      this.settle(topic);
+    const isState = isFound || publication.retain;
+    if (this.settledMs === null || (isState && qos < 2)) return;
+    const { publishedAtMs } = publication;
+    if (!this.noteSettled(topic, publishedAtMs) && isState)
+      this.qos2SentMs = Math.max(this.qos2SentMs, publishedAtMs);
+  }
+
+  /** Returns false if there is no room for the note. */
+  private noteSettled(topic: string, untilMs: number): boolean {
+    const earlierMs = this.settledMs!.get(topic);
+    if (earlierMs === undefined) {
+      if (this.settledBytes + bytesOf(topic) > this.bytesMax) return false;
+      this.charge(0, bytesOf(topic));
+    }
+    this.settledMs!.set(topic, Math.max(untilMs, earlierMs ?? 0));
+    return true;
+  }
+
+  /** Returns whether a subscription is owed a message that a lookup by time has found. */
+  protected owes({ sinceMs }: UnnamedDebt, found: Publication, { filter, qos }: Subscription): boolean {
+    const { publishedAtMs } = found;
+    const declinedAtMs = this.session.declinedAtMs?.get(filter) ?? 0;
+    const settledMs = this.settledMs?.get(nameOf(found)) ?? 0;
+    if (publishedAtMs < Math.max(sinceMs[found.qos]!, declinedAtMs, settledMs)) return false;
+    // Within one millisecond the time gives no order, and only a repeat at QoS 2 is worse than a loss.
+    return Math.min(found.qos, qos) < 2 || publishedAtMs > Math.max(settledMs, this.qos2SentMs);
+  }
+
+  settle(topic: string): void {
+    if (this.named.delete(topic)) this.charge(-bytesOf(topic), 0);
+  }
+
+  /** Call it when the subscription has been removed. */
+  onUnsubscribed({ filter }: Subscription): void {
+    this.unnamed?.filters.delete(filter);
+    for (const topic of /[+#]/.test(filter) ? this.named.keys() : [filter])
+      if (matches(filter, topic) && ordinarySubscriptionsTo(this.session, topic).length === 0)
+        this.settle(topic);
+  }
+
+  /** Frees memory. Unless `isAll` is set, it keeps what no lookup by time can replace. */
+  giveUpNames(isAll: boolean): void {
+    for (const [topic, debt] of this.named) {
+      if (!debt.mayLoseName && !isAll) continue;
+      this.settle(topic);
+      this.oweUnnamed(topic, debt);
+    }
+    if (isAll) this.forgetSettled();
+  }
+
+  private forgetSettled(): void {
+    this.qos2SentMs = Math.max(this.qos2SentMs, this.session.storedQueue?.qos2SentMs ?? NEVER);
+    this.settledMs?.clear();
+    this.charge(0, -this.settledBytes);
+  }
+
+  protected clear(): void {
+    this.named.clear();
+    this.charge(-this.namedBytes, -this.settledBytes);
+  }
+
+  private charge(namedBytes: number, settledBytes: number): void {
+    this.namedBytes += namedBytes;
+    this.settledBytes += settledBytes;
+    this.account.charge(this.session.tenant.name, namedBytes + settledBytes);
+  }
+}
+
+const bytesOf = (topic: string): number => ENTRY_BYTES + topic.length;
+const nameOf = ({ topic, topicBytes }: Publication): string => topic?.name ?? topicBytes.toString('utf8');

@@ -1,0 +1,177 @@
+import { Message } from '../../../common/contract/message.js';
+import { REPAIR } from '../../../common/contract/queue-repair.js';
+import { REASON } from '../../codec/codec.js';
+import { reportRepair } from '../delivery/inbox-requests.js';
+import { MemoryQueue } from '../delivery/memory-queue.js';
+import { sendQos0 } from '../delivery/qos0.js';
+import { ordinarySubscriptionsTo } from '../delivery/read-acl.js';
+import { markAsLookedUp } from '../message/looked-up.js';
+import { Publication } from '../message/publication.js';
+import { copiesOf } from '../routing/subscriber-list.js';
+import type { MemoryAccount } from '../thread/memory-ledger.js';
+import type { OrderedSession } from './output-order.js';
+import { type Debt, OwedTopics, UnnamedDebt } from './owed-topics.js';
+import { RetainedFeed } from './retained-feed.js';
+import { PAGE_BYTES } from './retained-lookups.js';
+import { readTopics } from './topic-reader.js';
+
+const TOO_MANY_MISSED =
+  'this client has missed more deletions of retained messages, or retained messages of QoS 2, than the node can repeat; connect and subscribe again';
+
+/** The repairs of one thread. */
+export class Repairs {
+  readonly all = new Set<Repair>();
+  readonly account: MemoryAccount;
+
+  constructor(account: MemoryAccount) {
+    this.account = account;
+    account.free = (tenant, bytesMax) => {
+      const own = [...this.all].filter(({ session }) => session.tenant.name === tenant);
+      for (const isAll of [false, true])
+        for (const repair of own.sort((one, other) => other.bytes - one.bytes))
+          if (account.chargeOf(tenant) > bytesMax) repair.giveUpNames(isAll);
+    };
+  }
+
+  /** A buffer that new messages keep filled never drains, so nothing else may resume such a session. */
+  tick(): void {
+    for (const { session } of this.all) if (session.canWrite()) session.connection.resumeSending();
+  }
+}
+
+/** The present value of an owed topic. It is void once the topic has another debt, or none. */
+interface Value {
+  readonly topic: string;
+  readonly debt: Debt;
+  readonly message: Publication | undefined;
+}
+
+/** Sends a session the topics that it is owed (owed-topics.ts). The object exists only while something is owed. */
+export class Repair extends OwedTopics {
+  private readonly repairs: Repairs;
+  /** The values that wait for room, last first. */
+  private values: Value[] = [];
+  private awaitsReply = false;
+  /** What the session knows of the debt of its stored queue (contract/queue-repair.ts). */
+  private stored: 'none' | 'announced' | 'due' | 'running' = 'none';
+
+  constructor(session: OrderedSession, repairs: Repairs) {
+    super(session, repairs.account);
+    this.repairs = repairs;
+    repairs.all.add(this);
+  }
+
+  /** The reply to an ATTACH announces a debt, and a push makes it due. */
+  onStoredDebt(state: 'announced' | 'due'): void {
+    this.stored = state;
+    this.expectLookupByTime();
+  }
+
+  /** Takes the next step for which the session has room. */
+  pump(): void {
+    const { session, named, values } = this;
+    const { queue, connection, retainedFeed } = session;
+    if (this.awaitsReply || session.outputOrder !== null || queue.qos0Paths?.isMoving) return;
+    while (values.length > 0 && this.send(values.at(-1)!)) values.pop();
+    if (values.length > 0 || connection.overflow !== null || !session.canWrite()) return;
+    if (named.size > 0) this.read();
+    if (!queue.canSendNow(1) || retainedFeed?.hasLookups || this.awaitsReply) return;
+    if (this.isIncomplete) this.disconnect();
+    else if (this.stored === 'due') this.takeStoredDebt();
+    else if (this.unnamed !== null) this.lookUpByTime(this.unnamed);
+    else if (retainedFeed === null && named.size + values.length === 0 && this.stored !== 'announced') {
+      if (this.stored === 'running') reportRepair(session.storedQueue!, REPAIR.NONE, null);
+      this.close();
+    }
+  }
+
+  private read(): void {
+    const { session, named } = this;
+    const debts = new Map<string, Debt>();
+    const topics = named.entries().map(([topic, debt]) => {
+      debts.set(topic, debt);
+      return topic;
+    });
+    const bytesMax = Math.min(PAGE_BYTES, session.connection.policy.limits.connectionBufferBytesMax / 4);
+    this.awaitsReply = true;
+    readTopics(session, topics, Math.floor(bytesMax), read => {
+      this.awaitsReply = false;
+      this.values = Array.from(read, ([topic, message]) => ({ topic, debt: debts.get(topic)!, message }));
+      this.values.reverse();
+      this.pump();
+      session.turns.endTurn();
+    });
+  }
+
+  /** Returns false if the value must go on waiting. */
+  private send({ topic, debt, message }: Value): boolean {
+    const { session } = this;
+    const { queue, readAcl, conflated } = session;
+    if (this.named.get(topic) !== debt) return true;
+    const value = message?.cloneForRepublish() ?? deletionOf(topic, debt.qos, session.turns.clusterMs());
+    const readable = ordinarySubscriptionsTo(session, topic).filter(
+      one =>
+        (debt.lookedUpFor ?? one.filter) === one.filter &&
+        readAcl?.allows(one, topic) !== false &&
+        !conflated?.supersedes(one, value),
+    );
+    // An older value means that the store has not taken the dropped one.
+    const copies = value.publishedAtMs < debt.sinceMs ? [] : copiesOf(readable);
+    const needsWindow = !queue.isStored && value.qos > 0 && copies.some(({ qos }) => qos > 0);
+    if (session.connection.overflow !== null || !queue.canSendNow(needsWindow ? 1 : 0)) return false;
+    this.settle(topic);
+    value.origin = null;
+    value.retain = true;
+    if (debt.lookedUpFor !== undefined) markAsLookedUp(value);
+    for (const subscription of copies) {
+      const qos = Math.min(value.qos, subscription.qos);
+      if (qos === 0) sendQos0(session, value, subscription);
+      else if (!value.retain && queue instanceof MemoryQueue) queue.offerRetained(value, subscription, qos);
+      else queue.offer(value, subscription, qos);
+    }
+    return true;
+  }
+
+  private takeStoredDebt(): void {
+    const { session } = this;
+    this.stored = 'running';
+    this.awaitsReply = true;
+    reportRepair(session.storedQueue!, REPAIR.RUNNING, sinceMs => {
+      // The stored session does not say since when such a subscription has existed.
+      const filters = session.subscriptions.where(one => !one.declinesRetained).map(({ filter }) => filter);
+      for (const qos of session.queue.qos0Paths === null ? [1, 2] : [0, 1, 2])
+        (this.unnamed ??= new UnnamedDebt()).add(filters, qos, sinceMs);
+      this.awaitsReply = false;
+      this.pump();
+    });
+  }
+
+  private lookUpByTime(debt: UnnamedDebt): void {
+    const { session } = this;
+    this.unnamed = null;
+    (session.retainedFeed ??= new RetainedFeed(session)).repair([...debt.filters], {
+      owes: (found, subscription) => this.owes(debt, found, subscription),
+      onFailed: () => {
+        for (const [qos, sinceMs] of debt.sinceMs.entries())
+          (this.unnamed ??= new UnnamedDebt()).add(debt.filters, qos, sinceMs);
+      },
+    });
+  }
+
+  private disconnect(): void {
+    const { connection, queue, io } = this.session;
+    if (connection.unsentBytes + queue.inflightCount > 0) return;
+    io.clientLog.rejected(connection, { reasonCode: REASON.quotaExceeded }, TOO_MANY_MISSED);
+    connection.disconnect(REASON.quotaExceeded, TOO_MANY_MISSED, 'keep-will');
+  }
+
+  close(): void {
+    this.clear();
+    this.repairs.all.delete(this);
+    this.session.connection.owed = null;
+  }
+}
+
+function deletionOf(topic: string, qos: number, publishedAtMs: number): Publication {
+  return Publication.of(Object.assign(new Message(), { topic: Buffer.from(topic), qos, publishedAtMs }));
+}

@@ -1,0 +1,159 @@
+import type { AnyPacket } from '../../unit/broker/mqtt/fake-socket.js';
+import { FakeSocket } from '../../unit/broker/mqtt/fake-socket.js';
+import type { WholeNode } from '../devices/node.js';
+import { ClientSocket } from '../devices/socket.js';
+import { fail } from '../underlay/checkers.js';
+
+/** A message of the fleet. Its number is its index in the list of all messages. */
+export interface Sent {
+  readonly number: number;
+  readonly topic: string;
+  readonly qos: number;
+  readonly retain: boolean;
+  readonly isDeletion: boolean;
+}
+
+export interface Traits {
+  readonly filter: string;
+  readonly qos: number;
+  readonly retainHandling: number;
+  readonly isPersistent: boolean;
+}
+
+/** The connection of a client that may stop reading. */
+export class StallingSocket extends ClientSocket {
+  override write(bytes: Buffer): number {
+    this.writes.length = 0;
+    return this.stalled ? FakeSocket.prototype.write.call(this, bytes) : super.write(bytes);
+  }
+
+  override drain(): void {
+    this.stalled = false;
+    super.write(Buffer.alloc(0));
+    super.drain();
+  }
+}
+
+/** Connects an MQTT 5 client that answers every packet of QoS 1 and 2. */
+export function connect(
+  node: WholeNode,
+  thread: number,
+  clientId: string,
+  expiry: number,
+  onPacket: (packet: AnyPacket) => void = () => {},
+): StallingSocket {
+  const socket = new StallingSocket(node, 5, thread);
+  socket.onReceived = packet => {
+    const { cmd, qos, messageId, reasonCode = 0 } = packet;
+    socket.received.length = 0;
+    if (cmd === 'publish' && qos > 0) socket.up({ cmd: qos === 1 ? 'puback' : 'pubrec', messageId });
+    else if (cmd === 'pubrec' && reasonCode < 0x80) socket.up({ cmd: 'pubrel', messageId });
+    else if (cmd === 'pubrel') socket.up({ cmd: 'pubcomp', messageId });
+    onPacket(packet);
+  };
+  const properties = { sessionExpiryInterval: expiry };
+  socket.up({ cmd: 'connect', protocolVersion: 5, clientId, clean: true, keepalive: 0, properties });
+  return socket;
+}
+
+/** A subscriber that judges each message as it arrives, and its state at the end. */
+export class Viewer {
+  readonly socket: StallingSocket;
+  readonly node: WholeNode;
+  readonly thread: number;
+  isClosed = false;
+  readonly #name: string;
+  readonly #traits: Traits;
+  readonly #sent: readonly Sent[];
+  /** The last message of each topic, and the last one that was published with RETAIN. */
+  readonly #last = new Map<string, Sent>();
+  readonly #lastRetained = new Map<string, Sent>();
+  readonly #arrivalsAtQos2 = new Map<Sent, number>();
+  /** The number of messages that had been sent when each SUBACK arrived, or infinity. */
+  readonly #subscribedAt: number[] = [];
+  /** The index of the SUBSCRIBE since which the subscription has had no gap. */
+  #unbrokenFrom = 0;
+  /** The messages below this number were retained before any viewer came. */
+  readonly #firstLive: number;
+
+  constructor(node: WholeNode, thread: number, id: string, traits: Traits, sent: Sent[], firstLive: number) {
+    this.node = node;
+    this.thread = thread;
+    this.#name = `${id} ${JSON.stringify(traits)}`;
+    this.#traits = traits;
+    this.#sent = sent;
+    this.#firstLive = firstLive;
+    this.socket = connect(node, thread, id, traits.isPersistent ? 600 : 0, packet => this.#receive(packet));
+    this.subscribe();
+  }
+
+  subscribe(): void {
+    const { filter: topic, qos, retainHandling: rh } = this.#traits;
+    const messageId = this.#subscribedAt.push(Number.POSITIVE_INFINITY);
+    this.socket.up({ cmd: 'subscribe', messageId, subscriptions: [{ topic, qos, rh }] });
+  }
+
+  unsubscribeAndSubscribe(): void {
+    this.socket.up({ cmd: 'unsubscribe', messageId: 65_535, unsubscriptions: [this.#traits.filter] });
+    this.#unbrokenFrom = this.#subscribedAt.length;
+    this.subscribe();
+  }
+
+  #receive({ cmd, messageId, topic, qos, retain, properties, reasonCode }: AnyPacket): void {
+    if (cmd === 'suback') this.#subscribedAt[messageId - 1] = this.#sent.length;
+    if (cmd === 'disconnect' && reasonCode !== 0x97) fail(`${this.#name} is disconnected with ${reasonCode}`);
+    this.isClosed ||= cmd === 'closed';
+    if (cmd === 'publish')
+      this.#judge(this.#sent[Number(properties?.contentType)] ?? this.#deletionOf(topic), qos, retain);
+  }
+
+  /** The repair of a deletion has no properties. It stands for the first one that the viewer lacks. */
+  #deletionOf(topic: string): Sent {
+    const lastNumber = this.#last.get(topic)?.number ?? -1;
+    const deletion = this.#sent.find(one => one.topic === topic && one.isDeletion && one.number > lastNumber);
+    return deletion ?? fail(`${this.#name} gets a deletion of ${topic} that nobody has published`);
+  }
+
+  #judge(message: Sent, qos: number, isLookedUp: boolean): void {
+    const { topic, number } = message;
+    const declines = this.#traits.retainHandling === 2;
+    const complain = (words: string) => fail(`${this.#name} gets ${JSON.stringify(message)} ${words}`);
+    if (declines && number < this.#firstLive) complain('from before its subscription');
+    // A SUBSCRIBE brings the retained message also if a later one was not retained.
+    const newest = (isLookedUp && !declines ? this.#lastRetained : this.#last).get(topic);
+    if (number < (newest?.number ?? 0)) complain(`after ${JSON.stringify(newest)}`);
+    this.#last.set(topic, message);
+    if (message.retain) this.#lastRetained.set(topic, message);
+    if (qos < 2) return;
+    const arrivals = (this.#arrivalsAtQos2.get(message) ?? 0) + 1;
+    const renewals = declines ? 0 : this.#subscribedAt.slice(1).filter(count => number < count).length;
+    this.#arrivalsAtQos2.set(message, arrivals);
+    if (arrivals > 1 + renewals) complain('twice');
+  }
+
+  /** Returns the first of these retained messages that the viewer lacks, although it has nothing newer on the topic. */
+  lack(retained: Iterable<Sent>): string | undefined {
+    const { filter, retainHandling } = this.#traits;
+    for (const message of retained) {
+      const { topic, number, isDeletion } = message;
+      const wasLive = number >= this.#subscribedAt[this.#unbrokenFrom]!;
+      if (!topic.startsWith(filter.slice(0, -1)) || !(wasLive || (retainHandling === 0 && !isDeletion)))
+        continue;
+      const last = this.#last.get(topic);
+      if (isDeletion && last?.isDeletion !== false) continue;
+      if ((last?.number ?? -1) < number && !this.#mayStayLost(message))
+        return `${this.#name} ends with ${JSON.stringify(last)} in place of ${JSON.stringify(message)}`;
+    }
+    return undefined;
+  }
+
+  /** The repair of a stored queue knows only a time (docs/limits.md, "Slow subscribers"). */
+  #mayStayLost({ qos, isDeletion }: Sent): boolean {
+    const granted = Math.min(qos, this.#traits.qos);
+    const { isPersistent, retainHandling } = this.#traits;
+    const hasSmallQueue = this.node.world.settings.limits?.queueMessagesMax !== undefined;
+    return (
+      isPersistent && hasSmallQueue && granted > 0 && (isDeletion || granted === 2 || retainHandling === 2)
+    );
+  }
+}

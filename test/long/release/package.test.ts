@@ -4,7 +4,7 @@
  * It then uses each feature through the command and through `import 'shoalmq'`. Add a new feature to features.ts.
  */
 import { execFile } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
@@ -55,7 +55,7 @@ function emptyFolder(): string {
 }
 
 async function pack(): Promise<string> {
-  await run('.', 'cp', '-a', 'node_modules', checkout);
+  symlinkSync(resolve('node_modules'), join(checkout, 'node_modules'));
   const [packed] = JSON.parse(await run(checkout, 'npm', 'pack', '--json')) as {
     filename: string;
     files: { path: string }[];

@@ -26,3 +26,5 @@ for file in "$out"/*.ts; do
   if grep -q '^export const' "$file.new"; then sed -i '/^import /d' "$file.new"; fi
   mv "$file.new" "$file"
 done
+# A method appears once some code calls it. So use a new field first, and then run this script.
+node "$here/prune.js" "$out"

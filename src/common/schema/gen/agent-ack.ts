@@ -11,15 +11,6 @@ export class AgentAck {
   return this;
 }
 
-static getRootAsAgentAck(bb:flatbuffers.ByteBuffer, obj?:AgentAck):AgentAck {
-  return (obj || new AgentAck()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsAgentAck(bb:flatbuffers.ByteBuffer, obj?:AgentAck):AgentAck {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new AgentAck()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 agent():string|null
 agent(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 agent(optionalEncoding?:any):string|Uint8Array|null {

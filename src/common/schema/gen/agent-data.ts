@@ -11,15 +11,6 @@ export class AgentData {
   return this;
 }
 
-static getRootAsAgentData(bb:flatbuffers.ByteBuffer, obj?:AgentData):AgentData {
-  return (obj || new AgentData()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsAgentData(bb:flatbuffers.ByteBuffer, obj?:AgentData):AgentData {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new AgentData()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 agent():string|null
 agent(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 agent(optionalEncoding?:any):string|Uint8Array|null {
@@ -42,11 +33,6 @@ sequence():number {
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
 }
 
-reliable():boolean {
-  const offset = this.bb!.__offset(this.bb_pos, 12);
-  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
-}
-
 from():string|null
 from(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 from(optionalEncoding?:any):string|Uint8Array|null {
@@ -64,11 +50,6 @@ to(optionalEncoding?:any):string|Uint8Array|null {
 bytes(index: number):number|null {
   const offset = this.bb!.__offset(this.bb_pos, 18);
   return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
-}
-
-bytesLength():number {
-  const offset = this.bb!.__offset(this.bb_pos, 18);
-  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
 bytesArray():Uint8Array|null {
@@ -120,25 +101,9 @@ static createBytesVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):
   return builder.endVector();
 }
 
-static startBytesVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(1, numElems, 1);
-}
-
 static endAgentData(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createAgentData(builder:flatbuffers.Builder, agentOffset:flatbuffers.Offset, target:number, epoch:number, sequence:number, reliable:boolean, fromOffset:flatbuffers.Offset, toOffset:flatbuffers.Offset, bytesOffset:flatbuffers.Offset):flatbuffers.Offset {
-  AgentData.startAgentData(builder);
-  AgentData.addAgent(builder, agentOffset);
-  AgentData.addTarget(builder, target);
-  AgentData.addEpoch(builder, epoch);
-  AgentData.addSequence(builder, sequence);
-  AgentData.addReliable(builder, reliable);
-  AgentData.addFrom(builder, fromOffset);
-  AgentData.addTo(builder, toOffset);
-  AgentData.addBytes(builder, bytesOffset);
-  return AgentData.endAgentData(builder);
-}
 }

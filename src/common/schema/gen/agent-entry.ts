@@ -15,11 +15,6 @@ static getRootAsAgentEntry(bb:flatbuffers.ByteBuffer, obj?:AgentEntry):AgentEntr
   return (obj || new AgentEntry()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
 }
 
-static getSizePrefixedRootAsAgentEntry(bb:flatbuffers.ByteBuffer, obj?:AgentEntry):AgentEntry {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new AgentEntry()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 stamp():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
@@ -33,11 +28,6 @@ owned():boolean {
 bytes(index: number):number|null {
   const offset = this.bb!.__offset(this.bb_pos, 8);
   return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
-}
-
-bytesLength():number {
-  const offset = this.bb!.__offset(this.bb_pos, 8);
-  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
 bytesArray():Uint8Array|null {
@@ -67,10 +57,6 @@ static createBytesVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):
     builder.addInt8(data[i]!);
   }
   return builder.endVector();
-}
-
-static startBytesVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(1, numElems, 1);
 }
 
 static endAgentEntry(builder:flatbuffers.Builder):flatbuffers.Offset {

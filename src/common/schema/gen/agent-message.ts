@@ -18,11 +18,6 @@ static getRootAsAgentMessage(bb:flatbuffers.ByteBuffer, obj?:AgentMessage):Agent
   return (obj || new AgentMessage()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
 }
 
-static getSizePrefixedRootAsAgentMessage(bb:flatbuffers.ByteBuffer, obj?:AgentMessage):AgentMessage {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new AgentMessage()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 bodyType():AgentBody {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readUint8(this.bb_pos + offset) : AgentBody.NONE;
@@ -48,14 +43,6 @@ static addBody(builder:flatbuffers.Builder, bodyOffset:flatbuffers.Offset) {
 static endAgentMessage(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
-}
-
-static finishAgentMessageBuffer(builder:flatbuffers.Builder, offset:flatbuffers.Offset) {
-  builder.finish(offset);
-}
-
-static finishSizePrefixedAgentMessageBuffer(builder:flatbuffers.Builder, offset:flatbuffers.Offset) {
-  builder.finish(offset, undefined, true);
 }
 
 static createAgentMessage(builder:flatbuffers.Builder, bodyType:AgentBody, bodyOffset:flatbuffers.Offset):flatbuffers.Offset {

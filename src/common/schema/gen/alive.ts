@@ -14,15 +14,6 @@ export class Alive {
   return this;
 }
 
-static getRootAsAlive(bb:flatbuffers.ByteBuffer, obj?:Alive):Alive {
-  return (obj || new Alive()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsAlive(bb:flatbuffers.ByteBuffer, obj?:Alive):Alive {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new Alive()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 record(obj?:HostRecord):HostRecord|null {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? (obj || new HostRecord()).__init(this.bb!.__indirect(this.bb_pos + offset), this.bb!) : null;

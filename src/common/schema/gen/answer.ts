@@ -11,15 +11,6 @@ export class Answer {
   return this;
 }
 
-static getRootAsAnswer(bb:flatbuffers.ByteBuffer, obj?:Answer):Answer {
-  return (obj || new Answer()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsAnswer(bb:flatbuffers.ByteBuffer, obj?:Answer):Answer {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new Answer()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 sequence():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;

@@ -14,15 +14,6 @@ export class Conflict {
   return this;
 }
 
-static getRootAsConflict(bb:flatbuffers.ByteBuffer, obj?:Conflict):Conflict {
-  return (obj || new Conflict()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsConflict(bb:flatbuffers.ByteBuffer, obj?:Conflict):Conflict {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new Conflict()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 record(obj?:HostRecord):HostRecord|null {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? (obj || new HostRecord()).__init(this.bb!.__indirect(this.bb_pos + offset), this.bb!) : null;

@@ -11,15 +11,6 @@ export class CrdtAck {
   return this;
 }
 
-static getRootAsCrdtAck(bb:flatbuffers.ByteBuffer, obj?:CrdtAck):CrdtAck {
-  return (obj || new CrdtAck()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsCrdtAck(bb:flatbuffers.ByteBuffer, obj?:CrdtAck):CrdtAck {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new CrdtAck()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 map():string|null
 map(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 map(optionalEncoding?:any):string|Uint8Array|null {

@@ -11,15 +11,6 @@ export class CrdtBuckets {
   return this;
 }
 
-static getRootAsCrdtBuckets(bb:flatbuffers.ByteBuffer, obj?:CrdtBuckets):CrdtBuckets {
-  return (obj || new CrdtBuckets()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsCrdtBuckets(bb:flatbuffers.ByteBuffer, obj?:CrdtBuckets):CrdtBuckets {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new CrdtBuckets()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 map():string|null
 map(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 map(optionalEncoding?:any):string|Uint8Array|null {
@@ -37,11 +28,6 @@ digestsLength():number {
   return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
-digestsArray():Uint32Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 6);
-  return offset ? new Uint32Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
-}
-
 check():number {
   const offset = this.bb!.__offset(this.bb_pos, 8);
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
@@ -57,23 +43,6 @@ static addMap(builder:flatbuffers.Builder, mapOffset:flatbuffers.Offset) {
 
 static addDigests(builder:flatbuffers.Builder, digestsOffset:flatbuffers.Offset) {
   builder.addFieldOffset(1, digestsOffset, 0);
-}
-
-static createDigestsVector(builder:flatbuffers.Builder, data:number[]|Uint32Array):flatbuffers.Offset;
-/**
- * @deprecated This Uint8Array overload will be removed in the future.
- */
-static createDigestsVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset;
-static createDigestsVector(builder:flatbuffers.Builder, data:number[]|Uint32Array|Uint8Array):flatbuffers.Offset {
-  builder.startVector(4, data.length, 4);
-  for (let i = data.length - 1; i >= 0; i--) {
-    builder.addInt32(data[i]!);
-  }
-  return builder.endVector();
-}
-
-static startDigestsVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(4, numElems, 4);
 }
 
 static addCheck(builder:flatbuffers.Builder, check:number) {

@@ -14,15 +14,6 @@ export class CrdtDelta {
   return this;
 }
 
-static getRootAsCrdtDelta(bb:flatbuffers.ByteBuffer, obj?:CrdtDelta):CrdtDelta {
-  return (obj || new CrdtDelta()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsCrdtDelta(bb:flatbuffers.ByteBuffer, obj?:CrdtDelta):CrdtDelta {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new CrdtDelta()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 map():string|null
 map(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 map(optionalEncoding?:any):string|Uint8Array|null {
@@ -55,11 +46,6 @@ droppedLength():number {
   return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
-droppedArray():Float64Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 10);
-  return offset ? new Float64Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
-}
-
 static startCrdtDelta(builder:flatbuffers.Builder) {
   builder.startObject(4);
 }
@@ -84,29 +70,8 @@ static createEntriesVector(builder:flatbuffers.Builder, data:flatbuffers.Offset[
   return builder.endVector();
 }
 
-static startEntriesVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(4, numElems, 4);
-}
-
 static addDropped(builder:flatbuffers.Builder, droppedOffset:flatbuffers.Offset) {
   builder.addFieldOffset(3, droppedOffset, 0);
-}
-
-static createDroppedVector(builder:flatbuffers.Builder, data:number[]|Float64Array):flatbuffers.Offset;
-/**
- * @deprecated This Uint8Array overload will be removed in the future.
- */
-static createDroppedVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset;
-static createDroppedVector(builder:flatbuffers.Builder, data:number[]|Float64Array|Uint8Array):flatbuffers.Offset {
-  builder.startVector(8, data.length, 8);
-  for (let i = data.length - 1; i >= 0; i--) {
-    builder.addFloat64(data[i]!);
-  }
-  return builder.endVector();
-}
-
-static startDroppedVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(8, numElems, 8);
 }
 
 static endCrdtDelta(builder:flatbuffers.Builder):flatbuffers.Offset {

@@ -11,15 +11,6 @@ export class CrdtDots {
   return this;
 }
 
-static getRootAsCrdtDots(bb:flatbuffers.ByteBuffer, obj?:CrdtDots):CrdtDots {
-  return (obj || new CrdtDots()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsCrdtDots(bb:flatbuffers.ByteBuffer, obj?:CrdtDots):CrdtDots {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new CrdtDots()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 map():string|null
 map(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 map(optionalEncoding?:any):string|Uint8Array|null {
@@ -37,11 +28,6 @@ rangesLength():number {
   return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
-rangesArray():Uint32Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 6);
-  return offset ? new Uint32Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
-}
-
 dots(index: number):number|null {
   const offset = this.bb!.__offset(this.bb_pos, 8);
   return offset ? this.bb!.readFloat64(this.bb!.__vector(this.bb_pos + offset) + index * 8) : 0;
@@ -50,11 +36,6 @@ dots(index: number):number|null {
 dotsLength():number {
   const offset = this.bb!.__offset(this.bb_pos, 8);
   return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
-}
-
-dotsArray():Float64Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 8);
-  return offset ? new Float64Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
 }
 
 static startCrdtDots(builder:flatbuffers.Builder) {
@@ -69,42 +50,8 @@ static addRanges(builder:flatbuffers.Builder, rangesOffset:flatbuffers.Offset) {
   builder.addFieldOffset(1, rangesOffset, 0);
 }
 
-static createRangesVector(builder:flatbuffers.Builder, data:number[]|Uint32Array):flatbuffers.Offset;
-/**
- * @deprecated This Uint8Array overload will be removed in the future.
- */
-static createRangesVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset;
-static createRangesVector(builder:flatbuffers.Builder, data:number[]|Uint32Array|Uint8Array):flatbuffers.Offset {
-  builder.startVector(4, data.length, 4);
-  for (let i = data.length - 1; i >= 0; i--) {
-    builder.addInt32(data[i]!);
-  }
-  return builder.endVector();
-}
-
-static startRangesVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(4, numElems, 4);
-}
-
 static addDots(builder:flatbuffers.Builder, dotsOffset:flatbuffers.Offset) {
   builder.addFieldOffset(2, dotsOffset, 0);
-}
-
-static createDotsVector(builder:flatbuffers.Builder, data:number[]|Float64Array):flatbuffers.Offset;
-/**
- * @deprecated This Uint8Array overload will be removed in the future.
- */
-static createDotsVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset;
-static createDotsVector(builder:flatbuffers.Builder, data:number[]|Float64Array|Uint8Array):flatbuffers.Offset {
-  builder.startVector(8, data.length, 8);
-  for (let i = data.length - 1; i >= 0; i--) {
-    builder.addFloat64(data[i]!);
-  }
-  return builder.endVector();
-}
-
-static startDotsVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(8, numElems, 8);
 }
 
 static endCrdtDots(builder:flatbuffers.Builder):flatbuffers.Offset {

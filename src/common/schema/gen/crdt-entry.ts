@@ -11,15 +11,6 @@ export class CrdtEntry {
   return this;
 }
 
-static getRootAsCrdtEntry(bb:flatbuffers.ByteBuffer, obj?:CrdtEntry):CrdtEntry {
-  return (obj || new CrdtEntry()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsCrdtEntry(bb:flatbuffers.ByteBuffer, obj?:CrdtEntry):CrdtEntry {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new CrdtEntry()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 key():string|null
 key(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 key(optionalEncoding?:any):string|Uint8Array|null {
@@ -40,11 +31,6 @@ counter():number {
 value(index: number):number|null {
   const offset = this.bb!.__offset(this.bb_pos, 10);
   return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
-}
-
-valueLength():number {
-  const offset = this.bb!.__offset(this.bb_pos, 10);
-  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
 valueArray():Uint8Array|null {
@@ -70,18 +56,6 @@ static addCounter(builder:flatbuffers.Builder, counter:number) {
 
 static addValue(builder:flatbuffers.Builder, valueOffset:flatbuffers.Offset) {
   builder.addFieldOffset(3, valueOffset, 0);
-}
-
-static createValueVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset {
-  builder.startVector(1, data.length, 1);
-  for (let i = data.length - 1; i >= 0; i--) {
-    builder.addInt8(data[i]!);
-  }
-  return builder.endVector();
-}
-
-static startValueVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(1, numElems, 1);
 }
 
 static endCrdtEntry(builder:flatbuffers.Builder):flatbuffers.Offset {

@@ -11,15 +11,6 @@ export class CrdtRoot {
   return this;
 }
 
-static getRootAsCrdtRoot(bb:flatbuffers.ByteBuffer, obj?:CrdtRoot):CrdtRoot {
-  return (obj || new CrdtRoot()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsCrdtRoot(bb:flatbuffers.ByteBuffer, obj?:CrdtRoot):CrdtRoot {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new CrdtRoot()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 map():string|null
 map(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 map(optionalEncoding?:any):string|Uint8Array|null {

@@ -14,15 +14,6 @@ export class Gone {
   return this;
 }
 
-static getRootAsGone(bb:flatbuffers.ByteBuffer, obj?:Gone):Gone {
-  return (obj || new Gone()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsGone(bb:flatbuffers.ByteBuffer, obj?:Gone):Gone {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new Gone()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 id():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;

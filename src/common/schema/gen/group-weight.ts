@@ -11,15 +11,6 @@ export class GroupWeight {
   return this;
 }
 
-static getRootAsGroupWeight(bb:flatbuffers.ByteBuffer, obj?:GroupWeight):GroupWeight {
-  return (obj || new GroupWeight()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsGroupWeight(bb:flatbuffers.ByteBuffer, obj?:GroupWeight):GroupWeight {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new GroupWeight()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 group():string|null
 group(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 group(optionalEncoding?:any):string|Uint8Array|null {

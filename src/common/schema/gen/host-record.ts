@@ -15,11 +15,6 @@ static getRootAsHostRecord(bb:flatbuffers.ByteBuffer, obj?:HostRecord):HostRecor
   return (obj || new HostRecord()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
 }
 
-static getSizePrefixedRootAsHostRecord(bb:flatbuffers.ByteBuffer, obj?:HostRecord):HostRecord {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new HostRecord()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 id():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
@@ -108,24 +103,9 @@ static createAgentsVector(builder:flatbuffers.Builder, data:flatbuffers.Offset[]
   return builder.endVector();
 }
 
-static startAgentsVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(4, numElems, 4);
-}
-
 static endHostRecord(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createHostRecord(builder:flatbuffers.Builder, id:number, incarnation:number, nameOffset:flatbuffers.Offset, addressOffset:flatbuffers.Offset, versionOffset:flatbuffers.Offset, startedMs:number, agentsOffset:flatbuffers.Offset):flatbuffers.Offset {
-  HostRecord.startHostRecord(builder);
-  HostRecord.addId(builder, id);
-  HostRecord.addIncarnation(builder, incarnation);
-  HostRecord.addName(builder, nameOffset);
-  HostRecord.addAddress(builder, addressOffset);
-  HostRecord.addVersion(builder, versionOffset);
-  HostRecord.addStartedMs(builder, startedMs);
-  HostRecord.addAgents(builder, agentsOffset);
-  return HostRecord.endHostRecord(builder);
-}
 }

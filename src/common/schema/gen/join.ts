@@ -14,15 +14,6 @@ export class Join {
   return this;
 }
 
-static getRootAsJoin(bb:flatbuffers.ByteBuffer, obj?:Join):Join {
-  return (obj || new Join()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsJoin(bb:flatbuffers.ByteBuffer, obj?:Join):Join {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new Join()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 record(obj?:HostRecord):HostRecord|null {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? (obj || new HostRecord()).__init(this.bb!.__indirect(this.bb_pos + offset), this.bb!) : null;

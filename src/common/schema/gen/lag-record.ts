@@ -11,15 +11,6 @@ export class LagRecord {
   return this;
 }
 
-static getRootAsLagRecord(bb:flatbuffers.ByteBuffer, obj?:LagRecord):LagRecord {
-  return (obj || new LagRecord()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsLagRecord(bb:flatbuffers.ByteBuffer, obj?:LagRecord):LagRecord {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new LagRecord()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 range():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;

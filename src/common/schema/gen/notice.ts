@@ -14,15 +14,6 @@ export class Notice {
   return this;
 }
 
-static getRootAsNotice(bb:flatbuffers.ByteBuffer, obj?:Notice):Notice {
-  return (obj || new Notice()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsNotice(bb:flatbuffers.ByteBuffer, obj?:Notice):Notice {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new Notice()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 id():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;

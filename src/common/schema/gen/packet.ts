@@ -18,11 +18,6 @@ static getRootAsPacket(bb:flatbuffers.ByteBuffer, obj?:Packet):Packet {
   return (obj || new Packet()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
 }
 
-static getSizePrefixedRootAsPacket(bb:flatbuffers.ByteBuffer, obj?:Packet):Packet {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new Packet()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 protocol():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readUint8(this.bb_pos + offset) : 0;
@@ -63,11 +58,6 @@ messagesTypeLength():number {
   return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
-messagesTypeArray():Uint8Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 16);
-  return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
-}
-
 messages(index: number, obj:any):any|null {
   const offset = this.bb!.__offset(this.bb_pos, 18);
   return offset ? this.bb!.__union(obj, this.bb!.__vector(this.bb_pos + offset) + index * 4) : null;
@@ -103,11 +93,6 @@ writtenLength():number {
   return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
-writtenArray():Float64Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 26);
-  return offset ? new Float64Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
-}
-
 empty(index: number):number|null {
   const offset = this.bb!.__offset(this.bb_pos, 28);
   return offset ? this.bb!.readFloat64(this.bb!.__vector(this.bb_pos + offset) + index * 8) : 0;
@@ -116,11 +101,6 @@ empty(index: number):number|null {
 emptyLength():number {
   const offset = this.bb!.__offset(this.bb_pos, 28);
   return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
-}
-
-emptyArray():Float64Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 28);
-  return offset ? new Float64Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
 }
 
 hasYielded():boolean {
@@ -168,10 +148,6 @@ static createMessagesTypeVector(builder:flatbuffers.Builder, data:Message[]):fla
   return builder.endVector();
 }
 
-static startMessagesTypeVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(1, numElems, 1);
-}
-
 static addMessages(builder:flatbuffers.Builder, messagesOffset:flatbuffers.Offset) {
   builder.addFieldOffset(7, messagesOffset, 0);
 }
@@ -182,10 +158,6 @@ static createMessagesVector(builder:flatbuffers.Builder, data:flatbuffers.Offset
     builder.addOffset(data[i]!);
   }
   return builder.endVector();
-}
-
-static startMessagesVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(4, numElems, 4);
 }
 
 static addTimeSinceMs(builder:flatbuffers.Builder, timeSinceMs:number) {
@@ -217,29 +189,8 @@ static createWrittenVector(builder:flatbuffers.Builder, data:number[]|Float64Arr
   return builder.endVector();
 }
 
-static startWrittenVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(8, numElems, 8);
-}
-
 static addEmpty(builder:flatbuffers.Builder, emptyOffset:flatbuffers.Offset) {
   builder.addFieldOffset(12, emptyOffset, 0);
-}
-
-static createEmptyVector(builder:flatbuffers.Builder, data:number[]|Float64Array):flatbuffers.Offset;
-/**
- * @deprecated This Uint8Array overload will be removed in the future.
- */
-static createEmptyVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset;
-static createEmptyVector(builder:flatbuffers.Builder, data:number[]|Float64Array|Uint8Array):flatbuffers.Offset {
-  builder.startVector(8, data.length, 8);
-  for (let i = data.length - 1; i >= 0; i--) {
-    builder.addFloat64(data[i]!);
-  }
-  return builder.endVector();
-}
-
-static startEmptyVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(8, numElems, 8);
 }
 
 static addHasYielded(builder:flatbuffers.Builder, hasYielded:boolean) {
@@ -251,30 +202,4 @@ static endPacket(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static finishPacketBuffer(builder:flatbuffers.Builder, offset:flatbuffers.Offset) {
-  builder.finish(offset);
-}
-
-static finishSizePrefixedPacketBuffer(builder:flatbuffers.Builder, offset:flatbuffers.Offset) {
-  builder.finish(offset, undefined, true);
-}
-
-static createPacket(builder:flatbuffers.Builder, protocol:number, environment:number, from:number, incarnation:number, hlc:number, wallMs:number, messagesTypeOffset:flatbuffers.Offset, messagesOffset:flatbuffers.Offset, timeSinceMs:number, timeNowMs:number, store:number, writtenOffset:flatbuffers.Offset, emptyOffset:flatbuffers.Offset, hasYielded:boolean):flatbuffers.Offset {
-  Packet.startPacket(builder);
-  Packet.addProtocol(builder, protocol);
-  Packet.addEnvironment(builder, environment);
-  Packet.addFrom(builder, from);
-  Packet.addIncarnation(builder, incarnation);
-  Packet.addHlc(builder, hlc);
-  Packet.addWallMs(builder, wallMs);
-  Packet.addMessagesType(builder, messagesTypeOffset);
-  Packet.addMessages(builder, messagesOffset);
-  Packet.addTimeSinceMs(builder, timeSinceMs);
-  Packet.addTimeNowMs(builder, timeNowMs);
-  Packet.addStore(builder, store);
-  Packet.addWritten(builder, writtenOffset);
-  Packet.addEmpty(builder, emptyOffset);
-  Packet.addHasYielded(builder, hasYielded);
-  return Packet.endPacket(builder);
-}
 }

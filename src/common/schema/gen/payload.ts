@@ -15,11 +15,6 @@ static getRootAsPayload(bb:flatbuffers.ByteBuffer, obj?:Payload):Payload {
   return (obj || new Payload()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
 }
 
-static getSizePrefixedRootAsPayload(bb:flatbuffers.ByteBuffer, obj?:Payload):Payload {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new Payload()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 channel():string|null
 channel(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 channel(optionalEncoding?:any):string|Uint8Array|null {
@@ -30,11 +25,6 @@ channel(optionalEncoding?:any):string|Uint8Array|null {
 bytes(index: number):number|null {
   const offset = this.bb!.__offset(this.bb_pos, 6);
   return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
-}
-
-bytesLength():number {
-  const offset = this.bb!.__offset(this.bb_pos, 6);
-  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
 bytesArray():Uint8Array|null {
@@ -60,10 +50,6 @@ static createBytesVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):
     builder.addInt8(data[i]!);
   }
   return builder.endVector();
-}
-
-static startBytesVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(1, numElems, 1);
 }
 
 static endPayload(builder:flatbuffers.Builder):flatbuffers.Offset {

@@ -11,15 +11,6 @@ export class PingRequest {
   return this;
 }
 
-static getRootAsPingRequest(bb:flatbuffers.ByteBuffer, obj?:PingRequest):PingRequest {
-  return (obj || new PingRequest()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsPingRequest(bb:flatbuffers.ByteBuffer, obj?:PingRequest):PingRequest {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new PingRequest()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 sequence():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;

@@ -11,15 +11,6 @@ export class Ping {
   return this;
 }
 
-static getRootAsPing(bb:flatbuffers.ByteBuffer, obj?:Ping):Ping {
-  return (obj || new Ping()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsPing(bb:flatbuffers.ByteBuffer, obj?:Ping):Ping {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new Ping()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 sequence():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
@@ -56,11 +47,4 @@ static endPing(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createPing(builder:flatbuffers.Builder, sequence:number, target:number, suspectedNext:number):flatbuffers.Offset {
-  Ping.startPing(builder);
-  Ping.addSequence(builder, sequence);
-  Ping.addTarget(builder, target);
-  Ping.addSuspectedNext(builder, suspectedNext);
-  return Ping.endPing(builder);
-}
 }

@@ -11,15 +11,6 @@ export class RangeMember {
   return this;
 }
 
-static getRootAsRangeMember(bb:flatbuffers.ByteBuffer, obj?:RangeMember):RangeMember {
-  return (obj || new RangeMember()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsRangeMember(bb:flatbuffers.ByteBuffer, obj?:RangeMember):RangeMember {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new RangeMember()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 replica():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;

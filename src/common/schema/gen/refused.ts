@@ -11,15 +11,6 @@ export class Refused {
   return this;
 }
 
-static getRootAsRefused(bb:flatbuffers.ByteBuffer, obj?:Refused):Refused {
-  return (obj || new Refused()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsRefused(bb:flatbuffers.ByteBuffer, obj?:Refused):Refused {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new Refused()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 why():string|null
 why(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 why(optionalEncoding?:any):string|Uint8Array|null {

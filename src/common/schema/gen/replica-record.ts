@@ -18,11 +18,6 @@ static getRootAsReplicaRecord(bb:flatbuffers.ByteBuffer, obj?:ReplicaRecord):Rep
   return (obj || new ReplicaRecord()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
 }
 
-static getSizePrefixedRootAsReplicaRecord(bb:flatbuffers.ByteBuffer, obj?:ReplicaRecord):ReplicaRecord {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new ReplicaRecord()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 epoch():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
@@ -33,11 +28,6 @@ start(index: number):number|null {
   return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
 }
 
-startLength():number {
-  const offset = this.bb!.__offset(this.bb_pos, 6);
-  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
-}
-
 startArray():Uint8Array|null {
   const offset = this.bb!.__offset(this.bb_pos, 6);
   return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
@@ -46,11 +36,6 @@ startArray():Uint8Array|null {
 end(index: number):number|null {
   const offset = this.bb!.__offset(this.bb_pos, 8);
   return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
-}
-
-endLength():number {
-  const offset = this.bb!.__offset(this.bb_pos, 8);
-  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
 endArray():Uint8Array|null {
@@ -133,11 +118,6 @@ splitKey(index: number):number|null {
   return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
 }
 
-splitKeyLength():number {
-  const offset = this.bb!.__offset(this.bb_pos, 36);
-  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
-}
-
 splitKeyArray():Uint8Array|null {
   const offset = this.bb!.__offset(this.bb_pos, 36);
   return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
@@ -193,10 +173,6 @@ static createStartVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):
   return builder.endVector();
 }
 
-static startStartVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(1, numElems, 1);
-}
-
 static addEnd(builder:flatbuffers.Builder, endOffset:flatbuffers.Offset) {
   builder.addFieldOffset(2, endOffset, 0);
 }
@@ -207,10 +183,6 @@ static createEndVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):fl
     builder.addInt8(data[i]!);
   }
   return builder.endVector();
-}
-
-static startEndVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(1, numElems, 1);
 }
 
 static addReplica(builder:flatbuffers.Builder, replica:number) {
@@ -235,10 +207,6 @@ static createMembersVector(builder:flatbuffers.Builder, data:flatbuffers.Offset[
     builder.addOffset(data[i]!);
   }
   return builder.endVector();
-}
-
-static startMembersVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(4, numElems, 4);
 }
 
 static addMembersAt(builder:flatbuffers.Builder, membersAt:number) {
@@ -289,10 +257,6 @@ static createSplitKeyVector(builder:flatbuffers.Builder, data:number[]|Uint8Arra
   return builder.endVector();
 }
 
-static startSplitKeyVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(1, numElems, 1);
-}
-
 static addEpochSinceMs(builder:flatbuffers.Builder, epochSinceMs:number) {
   builder.addFieldFloat64(17, epochSinceMs, 0.0);
 }
@@ -322,31 +286,4 @@ static endReplicaRecord(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createReplicaRecord(builder:flatbuffers.Builder, epoch:number, startOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, replica:number, leads:boolean, term:number, membersOffset:flatbuffers.Offset, membersAt:number, keySpaceId:number, isEmpty:boolean, changing:boolean, bytes:number, writesPerSecond:number, queriesPerSecond:number, queryMicros:number, fanOut:number, splitKeyOffset:flatbuffers.Offset, epochSinceMs:number, version:number, catchingUp:boolean, restored:boolean, sessions:number, applyMicros:number):flatbuffers.Offset {
-  ReplicaRecord.startReplicaRecord(builder);
-  ReplicaRecord.addEpoch(builder, epoch);
-  ReplicaRecord.addStart(builder, startOffset);
-  ReplicaRecord.addEnd(builder, endOffset);
-  ReplicaRecord.addReplica(builder, replica);
-  ReplicaRecord.addLeads(builder, leads);
-  ReplicaRecord.addTerm(builder, term);
-  ReplicaRecord.addMembers(builder, membersOffset);
-  ReplicaRecord.addMembersAt(builder, membersAt);
-  ReplicaRecord.addKeySpaceId(builder, keySpaceId);
-  ReplicaRecord.addIsEmpty(builder, isEmpty);
-  ReplicaRecord.addChanging(builder, changing);
-  ReplicaRecord.addBytes(builder, bytes);
-  ReplicaRecord.addWritesPerSecond(builder, writesPerSecond);
-  ReplicaRecord.addQueriesPerSecond(builder, queriesPerSecond);
-  ReplicaRecord.addQueryMicros(builder, queryMicros);
-  ReplicaRecord.addFanOut(builder, fanOut);
-  ReplicaRecord.addSplitKey(builder, splitKeyOffset);
-  ReplicaRecord.addEpochSinceMs(builder, epochSinceMs);
-  ReplicaRecord.addVersion(builder, version);
-  ReplicaRecord.addCatchingUp(builder, catchingUp);
-  ReplicaRecord.addRestored(builder, restored);
-  ReplicaRecord.addSessions(builder, sessions);
-  ReplicaRecord.addApplyMicros(builder, applyMicros);
-  return ReplicaRecord.endReplicaRecord(builder);
-}
 }

@@ -18,11 +18,6 @@ static getRootAsServiceAnnouncement(bb:flatbuffers.ByteBuffer, obj?:ServiceAnnou
   return (obj || new ServiceAnnouncement()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
 }
 
-static getSizePrefixedRootAsServiceAnnouncement(bb:flatbuffers.ByteBuffer, obj?:ServiceAnnouncement):ServiceAnnouncement {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new ServiceAnnouncement()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 id():string|null
 id(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 id(optionalEncoding?:any):string|Uint8Array|null {
@@ -95,10 +90,6 @@ static createGroupsVector(builder:flatbuffers.Builder, data:flatbuffers.Offset[]
   return builder.endVector();
 }
 
-static startGroupsVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(4, numElems, 4);
-}
-
 static addAttributes(builder:flatbuffers.Builder, attributesOffset:flatbuffers.Offset) {
   builder.addFieldOffset(3, attributesOffset, 0);
 }
@@ -109,10 +100,6 @@ static createAttributesVector(builder:flatbuffers.Builder, data:flatbuffers.Offs
     builder.addOffset(data[i]!);
   }
   return builder.endVector();
-}
-
-static startAttributesVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(4, numElems, 4);
 }
 
 static addVersion(builder:flatbuffers.Builder, versionOffset:flatbuffers.Offset) {
@@ -126,14 +113,6 @@ static addDraining(builder:flatbuffers.Builder, draining:boolean) {
 static endServiceAnnouncement(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
-}
-
-static finishServiceAnnouncementBuffer(builder:flatbuffers.Builder, offset:flatbuffers.Offset) {
-  builder.finish(offset);
-}
-
-static finishSizePrefixedServiceAnnouncementBuffer(builder:flatbuffers.Builder, offset:flatbuffers.Offset) {
-  builder.finish(offset, undefined, true);
 }
 
 static createServiceAnnouncement(builder:flatbuffers.Builder, idOffset:flatbuffers.Offset, addressOffset:flatbuffers.Offset, groupsOffset:flatbuffers.Offset, attributesOffset:flatbuffers.Offset, versionOffset:flatbuffers.Offset, draining:boolean):flatbuffers.Offset {

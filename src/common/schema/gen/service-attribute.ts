@@ -11,15 +11,6 @@ export class ServiceAttribute {
   return this;
 }
 
-static getRootAsServiceAttribute(bb:flatbuffers.ByteBuffer, obj?:ServiceAttribute):ServiceAttribute {
-  return (obj || new ServiceAttribute()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsServiceAttribute(bb:flatbuffers.ByteBuffer, obj?:ServiceAttribute):ServiceAttribute {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new ServiceAttribute()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 name():string|null
 name(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
 name(optionalEncoding?:any):string|Uint8Array|null {

@@ -18,11 +18,6 @@ static getRootAsStoreRecord(bb:flatbuffers.ByteBuffer, obj?:StoreRecord):StoreRe
   return (obj || new StoreRecord()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
 }
 
-static getSizePrefixedRootAsStoreRecord(bb:flatbuffers.ByteBuffer, obj?:StoreRecord):StoreRecord {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new StoreRecord()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 host():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
@@ -43,16 +38,6 @@ cores():number {
 draining():boolean {
   const offset = this.bb!.__offset(this.bb_pos, 10);
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
-}
-
-services(index: number):number|null {
-  const offset = this.bb!.__offset(this.bb_pos, 12);
-  return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
-}
-
-servicesLength():number {
-  const offset = this.bb!.__offset(this.bb_pos, 12);
-  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
 servicesArray():Uint8Array|null {
@@ -132,11 +117,6 @@ brokenLinksLength():number {
   return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
-brokenLinksArray():Float64Array|null {
-  const offset = this.bb!.__offset(this.bb_pos, 36);
-  return offset ? new Float64Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
-}
-
 watchesLinks():boolean {
   const offset = this.bb!.__offset(this.bb_pos, 38);
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
@@ -172,10 +152,6 @@ static createServicesVector(builder:flatbuffers.Builder, data:number[]|Uint8Arra
     builder.addInt8(data[i]!);
   }
   return builder.endVector();
-}
-
-static startServicesVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(1, numElems, 1);
 }
 
 static addVersion(builder:flatbuffers.Builder, version:number) {
@@ -230,10 +206,6 @@ static createLagsVector(builder:flatbuffers.Builder, data:flatbuffers.Offset[]):
   return builder.endVector();
 }
 
-static startLagsVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(4, numElems, 4);
-}
-
 static addBrokenLinks(builder:flatbuffers.Builder, brokenLinksOffset:flatbuffers.Offset) {
   builder.addFieldOffset(16, brokenLinksOffset, 0);
 }
@@ -251,10 +223,6 @@ static createBrokenLinksVector(builder:flatbuffers.Builder, data:number[]|Float6
   return builder.endVector();
 }
 
-static startBrokenLinksVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(8, numElems, 8);
-}
-
 static addWatchesLinks(builder:flatbuffers.Builder, watchesLinks:boolean) {
   builder.addFieldInt8(17, +watchesLinks, +false);
 }
@@ -262,14 +230,6 @@ static addWatchesLinks(builder:flatbuffers.Builder, watchesLinks:boolean) {
 static endStoreRecord(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
-}
-
-static finishStoreRecordBuffer(builder:flatbuffers.Builder, offset:flatbuffers.Offset) {
-  builder.finish(offset);
-}
-
-static finishSizePrefixedStoreRecordBuffer(builder:flatbuffers.Builder, offset:flatbuffers.Offset) {
-  builder.finish(offset, undefined, true);
 }
 
 static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, version:number, node:number, thread:number, zoneOffset:flatbuffers.Offset, full:boolean, flushMs:number, stallMs:number, slow:number, room:number, stop:number, lagsOffset:flatbuffers.Offset, brokenLinksOffset:flatbuffers.Offset, watchesLinks:boolean):flatbuffers.Offset {

@@ -11,15 +11,6 @@ export class Suspect {
   return this;
 }
 
-static getRootAsSuspect(bb:flatbuffers.ByteBuffer, obj?:Suspect):Suspect {
-  return (obj || new Suspect()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
-static getSizePrefixedRootAsSuspect(bb:flatbuffers.ByteBuffer, obj?:Suspect):Suspect {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new Suspect()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 id():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;

@@ -18,11 +18,6 @@ static getRootAsTrafficDirective(bb:flatbuffers.ByteBuffer, obj?:TrafficDirectiv
   return (obj || new TrafficDirective()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
 }
 
-static getSizePrefixedRootAsTrafficDirective(bb:flatbuffers.ByteBuffer, obj?:TrafficDirective):TrafficDirective {
-  bb.setPosition(bb.position() + flatbuffers.SIZE_PREFIX_LENGTH);
-  return (obj || new TrafficDirective()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
-}
-
 weights(index: number, obj?:GroupWeight):GroupWeight|null {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? (obj || new GroupWeight()).__init(this.bb!.__indirect(this.bb!.__vector(this.bb_pos + offset) + index * 4), this.bb!) : null;
@@ -47,10 +42,6 @@ static createWeightsVector(builder:flatbuffers.Builder, data:flatbuffers.Offset[
     builder.addOffset(data[i]!);
   }
   return builder.endVector();
-}
-
-static startWeightsVector(builder:flatbuffers.Builder, numElems:number) {
-  builder.startVector(4, numElems, 4);
 }
 
 static endTrafficDirective(builder:flatbuffers.Builder):flatbuffers.Offset {

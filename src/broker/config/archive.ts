@@ -38,7 +38,7 @@ export const archive = z.strictObject({
   filters: live(filters)
     .default([])
     .describe(
-      'topic filters of the tenant "default" whose messages the node records in Parquet files. The filter "$SYS/brokers/#" records the timelines of devices. The files are not replicated and are not part of backups, so use a sink for messages that must survive the loss of a node',
+      'topic filters of the tenant "default" whose messages the node records in Parquet files. The filter "$SYS/brokers/#" records the timelines of devices. The files are neither replicated nor backed up',
     ),
   keepDays: live(keepDays)
     .default(7)

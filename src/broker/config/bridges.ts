@@ -68,7 +68,7 @@ const topic = z
 
 const keys = z.strictObject({
   url: withFacts({ isSecret: true, holds: 'items' }, urls).describe(
-    'URL of the system that the bridge connects to. It begins with "mqtt(s)://", "ws(s)://", "kafka(s)://", "postgres://" or "http(s)://". In the key, replace NAME with a lower-case name that you choose for the bridge',
+    'URL of the system that the bridge connects to. It begins with "mqtt(s)://", "ws(s)://", "kafka(s)://", "postgres://" or "http(s)://"; NAME is a lower-case name of your choice',
   ),
   topics: withFacts({ holds: 'items' }, z.array(topic).min(1).max(256)).describe(
     'topic filters to forward, each with its direction, QoS and prefixes (docs/bridges.md)',
@@ -164,7 +164,7 @@ const keys = z.strictObject({
   whenFull: choice(
     WHEN_FULL,
     'refuse',
-    'what a bridge or sink does when its queue is full. With "refuse", it drops new messages. With "wait", the broker does not acknowledge a new message until the queue has room, so the publisher has to wait (backpressure), and the bridge or sink drops no bad message whose dead letter has no room',
+    'what a bridge or sink does when its queue is full. With "refuse", it drops new messages. With "wait", publishers get no acknowledgement until there is room, and it drops no bad message whose dead letter has no room',
   ),
   storeQos0: flag(false, 'also store QoS 0 messages in the queue of the bridge or sink'),
   sparkplug: z
@@ -177,7 +177,7 @@ const keys = z.strictObject({
     .boolean()
     .optional()
     .describe(
-      "ask a Sparkplug edge node to publish its birth message again (a rebirth) if the sink has no valid one. The sink needs the birth message to decode the edge node's data",
+      "ask a Sparkplug edge node for a rebirth if the sink lacks the birth message with which to decode that node's data",
     ),
   deadLetterTopic: publishable
     .optional()
@@ -195,7 +195,7 @@ const keys = z.strictObject({
     0,
     0,
     1_000,
-    'number of times that a sink tries to deliver a message that the receiving system keeps rejecting. After these attempts, the message becomes a dead letter. With 0, there is no limit',
+    'number of attempts after which a message that the target of a sink keeps rejecting becomes a dead letter; 0 means no limit',
   ),
   kafkaKey: choice(
     ['topic', 'clientid'],
@@ -211,7 +211,7 @@ const keys = z.strictObject({
     .regex(/^[^.]+(\.[^.]+)?$/, 'must be TABLE or SCHEMA.TABLE')
     .default('mqtt_messages')
     .describe(
-      'PostgreSQL table that the sink writes to, as "TABLE" or "SCHEMA.TABLE". If you set "sparkplug: rows", the default table is "sparkplug_metrics" instead of "mqtt_messages"',
+      'PostgreSQL table that the sink writes to, as "TABLE" or "SCHEMA.TABLE". With "sparkplug: rows", the default is "sparkplug_metrics"',
     ),
   statement: text
     .refine(sql => /\bbatch\b/i.test(sql), 'must read the messages from the relation batch')

@@ -39,10 +39,10 @@ export const cluster = z.strictObject({
       'nodes to contact in order to join the cluster; each entry is "host:port", a DNS name (all its addresses are used), or an SRV name (beginning with "_")',
     ),
   bootstrapExpect: countOrAuto(
-    'number of nodes that must find each other before they create a new cluster, so that an isolated node cannot create a second one. Only nodes that store data count. auto is a majority of the entries in cluster.seeds, and never lets a node create a cluster alone; if the only entry is a DNS name, the node then joins a cluster but creates none. A node that already has data ignores this key',
+    'number of nodes that store data and must find each other before they create a new cluster. auto is a majority of cluster.seeds, and never lets a node create one alone, or if the only seed is a DNS name. A node that already has data ignores this key',
   ),
   keyFile: file(
-    'file with the cluster secret, which all nodes share. The nodes use the secret to encrypt and authenticate their gossip (membership) packets. For a key rotation, put another secret on the second line, and the node accepts both. The node reads the file again when it changes',
+    'file with the secret with which all nodes encrypt and authenticate their gossip; it is read again when it changes. For a rotation, a secret on its second line is accepted too',
   ),
   previousKeyFile: file('file with a second secret that is also accepted, for use during a key rotation'),
   key: secret(text)
@@ -74,11 +74,11 @@ export const cluster = z.strictObject({
     TIMINGS.probeTimeoutMs,
     20,
     30_000,
-    'time that this node waits for another node to answer a probe of the failure detector. If no answer arrives, this node asks other nodes to probe the silent node',
+    'time that this node waits for the answer to a probe of the failure detector, before it asks other nodes to probe too',
   ),
   disconnectUnserved: flag(
     true,
-    'disconnect QoS 1 and 2 clients that are affected by a network partition or a broken link between nodes, so that they can reconnect elsewhere. This applies to subscribers and publishers that this node cannot serve, and to subscribers that have missed messages',
+    'disconnect the QoS 1 and 2 clients that this node cannot serve, or that have missed messages, because of a network partition or a broken link, so that they can reconnect elsewhere',
   ),
   seedRetryMsMax: whole(
     30_000,
@@ -96,7 +96,7 @@ export const rpc = z.strictObject({
     ),
   port: port(4801),
   groups: groupNames.describe(
-    'labels for this node, which "shoalmq services" shows. Labels decide neither which node serves a request nor where data is stored; use storage.groups to place data',
+    'labels for this node, which "shoalmq services" shows. They route no request and place no data, unlike storage.groups',
   ),
   tls: z
     .strictObject({

@@ -88,7 +88,7 @@ export const LIMITS = {
     60,
     0,
     32_767,
-    "idle time after which the broker sends a probe, such as a TCP keep-alive packet, to check that a client's connection still works. The broker probes only clients that have disabled the MQTT keep-alive, unless their listener sets probeAllClients. With 0, the broker sends no probes",
+    'idle time after which the broker sends a probe, such as a TCP keep-alive packet, to a client without an MQTT keep-alive, or to any whose listener sets probeAllClients. With 0, it sends none',
   ),
   clientIdBytesMax: perTenant(
     whole(
@@ -140,7 +140,7 @@ export const LIMITS = {
         FOREVER_SECONDS,
         0,
         FOREVER_SECONDS,
-        'maximum time for which a session is kept after its client has disconnected. Without this limit, a session is kept for as long as its client has asked, unless the node runs short of room',
+        'maximum time for which a session is kept after its client has disconnected. By default, that is as long as its client has asked, unless the node runs short of room',
       ),
     ),
   ),
@@ -270,17 +270,10 @@ export const LIMITS = {
       65_536,
       16,
       16_777_216,
-      'maximum number of entries in the topic cache of each mqtt thread (a thread that serves clients). The cache remembers the subscribers of each topic. An entry is one set of subscribers, so topics with the same subscribers share an entry',
+      'maximum number of entries in the topic cache of each mqtt thread, which remembers the subscribers of topics. Topics with the same subscribers share an entry',
     ),
   ),
-  topicCacheBytesMax: fixed(
-    whole(
-      64 * MIB,
-      MIB,
-      64 * GIB,
-      'memory for the topic cache of each mqtt thread, which remembers the subscribers of topics',
-    ),
-  ),
+  topicCacheBytesMax: fixed(whole(64 * MIB, MIB, 64 * GIB, 'memory for the topic cache of each mqtt thread')),
   sharedGroupMembersMax: fixed(
     whole(10_000, 1, 1_000_000, 'maximum number of members of one shared subscription'),
   ),
@@ -316,7 +309,7 @@ export const FEATURES = {
   ),
   copyPerSubscription: flag(
     true,
-    'what a client receives if several of its subscriptions match one message. With true, it receives a separate copy for each subscription that has a subscription identifier. With false, it receives one copy that carries all the identifiers',
+    'send a separate copy of a message for each matching subscription that has an identifier; with false, one copy carries all identifiers',
   ),
   queueQos0: flag(false, 'also queue QoS 0 messages for persistent sessions whose clients are offline'),
   takeoverByOtherUsers: flag(

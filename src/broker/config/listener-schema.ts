@@ -32,7 +32,7 @@ const network = {
   probeAllClients: live(
     flag(
       false,
-      'send keep-alive probes to all idle clients, so that firewalls do not drop their connections. By default, the broker probes only clients that have disabled the MQTT keep-alive. A client counts as idle after limits.idleProbeSeconds',
+      'send keep-alive probes to all idle clients, so that firewalls do not drop their connections. A client counts as idle after limits.idleProbeSeconds',
     ),
   ),
 };
@@ -125,18 +125,14 @@ const access = {
       ),
       login: loginSources
         .optional()
-        .describe(
-          'authentication sources of this listener. If you set this key, the listener ignores the authentication sources in the top-level section "auth"',
-        ),
+        .describe('authentication sources of this listener; they replace those of the section "auth"'),
       certificateLogin: certificateLogin
         .optional()
         .describe('overrides auth.certificateLogin for this listener'),
       aclFile: file('ACL file of this listener; it replaces all authorization sources of the section "auth"'),
       rights: rightsSources
         .optional()
-        .describe(
-          'authorization sources of this listener. If you set this key, the listener ignores the authorization sources in the top-level section "auth"',
-        ),
+        .describe('authorization sources of this listener; they replace those of the section "auth"'),
       widerSubscriptions: widerSubscriptions
         .optional()
         .describe('overrides auth.widerSubscriptions for this listener'),

@@ -42,7 +42,7 @@ export const queueKeys = {
   whenFull: choice(
     WHEN_FULL,
     'wait',
-    'what the queue does when it is full. With "wait", the broker does not acknowledge a new job until the queue has room, so the publisher has to wait (backpressure). With "refuse", the queue drops new jobs',
+    'what the queue does when it is full. With "wait", publishers get no acknowledgement until there is room. With "refuse", it drops new jobs',
   ),
   ageSecondsMax: optionalWhole(
     1,

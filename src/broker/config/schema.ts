@@ -92,13 +92,13 @@ export const configSchema = z.strictObject({
         DEFAULT_GRACE.reconnectGraceMs,
         DEFAULT_GRACE.reconnectGraceMs,
         3_600_000,
-        'grace period in which the clients of a failed node can reconnect before the cluster publishes their last wills. Each time one client reconnects, the period starts again for the remaining clients',
+        'grace period in which the clients of a failed node can reconnect before the cluster publishes their last wills. Each reconnect starts it again for the others',
       ),
       reconnectGraceMsMax: whole(
         DEFAULT_GRACE.reconnectGraceMsMax,
         0,
         3_600_000,
-        'upper limit for the grace period of node.reconnectGraceMs, counted from the failure of the node. Until this limit, each client that reconnects restarts the grace period. With 0, the grace period never starts again',
+        'upper limit for the grace period of node.reconnectGraceMs, counted from the failure of the node. With 0, the grace period never starts again',
       ),
       zone: z
         .string()
@@ -118,7 +118,7 @@ export const configSchema = z.strictObject({
         ])
         .default('auto')
         .describe(
-          'memory limit of the node. When the node approaches this limit, it slows down publishers and refuses connections. With auto, the node uses the memory limit of the container in which it runs',
+          'memory limit near which the node slows down publishers and refuses connections; auto is the limit of its container',
         ),
       internalBindings: z
         .boolean()
@@ -133,7 +133,7 @@ export const configSchema = z.strictObject({
       ),
       mqtt: countOrAuto('number of mqtt threads, which serve the client connections'),
       apply: countOrAuto(
-        'number of stores, which are the storage threads that hold the persistent sessions. With auto, the node starts one store for every four CPUs, up to eight stores',
+        'number of stores, the threads that hold the persistent sessions; auto is one for every four CPUs, up to eight',
       ),
       pin: z
         .union([z.enum(['auto', 'off']), z.array(z.number().int().min(0).max(4095)).min(1).max(1024)])
@@ -154,13 +154,13 @@ export const configSchema = z.strictObject({
         ),
       requireLogins: flag(
         false,
-        'require clients to authenticate, even if this file configures no authentication source. The node then checks clients against the authentication sources that you have stored in the cluster. If you have stored no sources, it checks them against the stored users. When you set this key, remove auth.anonymous, which would still admit clients without a user name',
+        'require clients to authenticate, even if this file configures no authentication source. The node then uses the sources that are stored in the cluster, or else the stored users. Remove auth.anonymous, which would still admit clients without a user name',
       ),
       passwordFile: file('file with user names and password hashes, as written by "shoalmq passwd"'),
       certificateLogin: certificateLogin
         .optional()
         .describe(
-          'whether the broker accepts the common name (CN) of a client certificate as the client\'s user name, without a password. With "always", the certificate is enough. With "never", the client also needs a password. With "fallback", the certificate is enough, but a client that sends a user name is checked against the password file instead, if there is one. A listener that has both certificates and a password file needs this key, unless its list "login" has the source "certificate". Other listeners behave as with "fallback" by default. An authenticator in auth.plugin ignores this key',
+          'whether a client logs in as the common name (CN) of its certificate, without a password. A listener with both certificates and a password file needs this key, unless its list "login" has the source "certificate"; others default to "fallback". An authenticator in auth.plugin ignores it (docs/security.md#tls)',
         ),
       aclFile: file(
         'access control list (ACL) file, which says who may publish and subscribe to which topics',
@@ -190,7 +190,7 @@ export const configSchema = z.strictObject({
       staleRecords: choice(
         ['auto', 'refuse', 'use'],
         'auto',
-        'how a node treats new clients after it has lost its quorum. Such a node has only its own copy of the stored users, rules and bans, and that copy may be outdated. With auto, the node refuses new clients on listeners that use stored users or rules. With "refuse", it refuses all new clients. With "use", it checks new clients against its own copy',
+        'how a node treats new clients without a quorum, when its copy of the stored users, rules and bans may be outdated. auto refuses those that need stored users or rules, "refuse" refuses all, and "use" checks them against the copy',
       ),
     }),
   ).prefault({}),
@@ -218,10 +218,10 @@ export const configSchema = z.strictObject({
         'page size of a data file that the node creates or compacts: "small" is 4 KiB, and "large" is 16 KiB. Large pages need fewer disk operations. With auto, a standalone node creates files with large pages if it has at least 1 GiB of free disk space. All other new files get small pages, and a compacted file keeps its page size',
       ),
       groups: groupNames.describe(
-        'names of store groups. A store group has a storage thread of its own on every node, and holds the data of the tenants that you assign to it with "shoalmq traffic place". Use the same list on all nodes',
+        'names of store groups. Each has its own thread on every node, and holds the tenants that you assign to it with "shoalmq traffic place". Use the same list on all nodes',
       ),
       keeps: groupNames.describe(
-        'store groups (see storage.groups) whose data this node keeps on its disk. With an empty list, the node keeps the data of all groups. The name "default" stands for the tenants that you have not assigned to any group',
+        'store groups (see storage.groups) whose data this node keeps; an empty list means all. "default" stands for the tenants without a group',
       ),
     })
     .prefault({}),
@@ -254,7 +254,7 @@ export const configSchema = z.strictObject({
         .union([z.literal('auto'), z.boolean()])
         .default('auto')
         .describe(
-          'open the administration port, which serves the HTTP API, the dashboard and the commands. With auto, the port is open, with one exception: if storage.kind is "memory", the port stays closed until you set another key under "admin"',
+          'open the administration port, which serves the HTTP API, the dashboard and the commands. With auto, it stays closed only if storage.kind is "memory" and you set no other key under "admin"',
         ),
       host: address
         .default('127.0.0.1')
@@ -274,7 +274,7 @@ export const configSchema = z.strictObject({
         ),
       definitions: flag(
         true,
-        'use the bridges, authentication sources and authorization sources that are stored in the cluster. With false, the node ignores these stored definitions, and uses only its own configuration',
+        'use the bridges, authentication sources and authorization sources that are stored in the cluster',
       ),
       keysFile: file(
         'file with API keys, one "KEY:SECRET:ROLE[:TENANT]" per line; it is read again when it changes',
@@ -295,7 +295,7 @@ export const configSchema = z.strictObject({
           0,
           0,
           86_400,
-          "time after which the node checks the health of an idle external server. This applies to the servers for authentication, authorization, JWT keys and events. With 0, the node makes no periodic checks: it checks a server only at startup, after the server's settings have changed, and after a failure",
+          'time after which the node checks the health of an idle server for authentication, authorization, JWT keys or events. With 0, it checks one only at startup, after a change of its settings, and after a failure',
         ),
       ),
     })
@@ -334,7 +334,7 @@ export const configSchema = z.strictObject({
         .union([z.literal('auto'), z.boolean()])
         .default('auto')
         .describe(
-          "what happens to the last wills of a node's clients when you stop or drain the node. With auto, the broker publishes a will only if the client has not reconnected within a minute. With true, the broker publishes all wills at once. The value false works like auto, except that the broker drops the non-retained wills of clean sessions",
+          "what happens to the last wills of a node's clients when you stop or drain it. With auto, a will is published only if its client has not reconnected within a minute. true publishes all at once. false works like auto, but drops the non-retained wills of clean sessions",
         ),
       serverReference: text
         .optional()

@@ -186,7 +186,7 @@ export const DISCONNECTS = counter('disconnects_total', 'Connections that have e
 export const UNSERVED = { REFUSED: 0, UNREACHED: 1, GAP: 2 } as const;
 export const UNSERVED_CLIENTS = counter(
   'unserved_clients_total',
-  'Clients that this node could not serve. The node refuses a client whose session cannot be stored, and disconnects a client that needs an unreachable range, or that may have missed messages.',
+  'Clients that were refused because their session could not be stored, or disconnected because they need an unreachable range or may have missed messages.',
   reasons(UNSERVED),
 );
 export const TAKEOVERS = counter(
@@ -222,7 +222,7 @@ export const STATUS_REPEATS = counter(
 );
 export const STATUS_CHECKS_SKIPPED = counter(
   'status_checks_skipped_total',
-  'Checks of a device status that were skipped for lack of memory. In such a check, the broker reads the store to find out whether a subscriber has an outdated retained message, or has missed one because a lookup was slow.',
+  'Checks that were skipped for lack of memory, of whether a subscriber has an outdated device status, or has missed one because a lookup was slow.',
 );
 
 // -- Packets and messages ----------------------------------------------------------------------------------
@@ -262,7 +262,7 @@ export const HOST_HOPS = counter('host_hops_total', 'Messages handed to other no
 export const WAIT = { FLUSH: 0, WRITE_BARRIER: 1, CLAIM: 2 } as const;
 export const WAIT_TIMEOUTS = counter(
   'wait_timeouts_total',
-  'Times that the broker gave up waiting for a slow thread, store or node. The broker waits in this way until earlier messages have been handled, or until it can take over a client id.',
+  'Times that the broker gave up waiting for a slow thread, store or node to handle earlier messages or to release a client id.',
   { name: 'wait', values: ['flush', 'write_barrier', 'claim'] },
 );
 export const READ_PAUSES = counter(

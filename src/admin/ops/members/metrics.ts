@@ -18,8 +18,7 @@ export function clusterMetrics(sources: ClusterState): CollectedMetric[] {
 
 /** Reports the nodes whose subscription index lacks some of this node's subscriptions. */
 function indexMetric({ links }: ClusterState): CollectedMetric {
-  const help =
-    'Seconds since another node last confirmed subscriptions of this node. A node is listed only while it lacks some of these subscriptions.';
+  const help = 'Seconds since another node that lacks subscriptions of this node last confirmed some.';
   return collected('gauge', 'shoalmq_index_behind', help, ['host'], () =>
     links().laggards.map(({ host, sinceMs }) => [{ host }, (Date.now() - sinceMs) / 1000]),
   );

@@ -45,7 +45,7 @@ export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetri
     ),
     family(
       'key_spaces',
-      'Number of separately created data sets (key spaces) of a service, not counting empty ones. A value above 1 means that nodes have created the service independently of each other, and needs action by an operator.',
+      'Number of separately created data sets (key spaces) of a service, not counting empty ones. Above 1, nodes have created the service independently, and an operator must act.',
       ['service'],
       () => {
         const all = ranges();

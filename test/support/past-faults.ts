@@ -28,9 +28,9 @@ const OF_PRODUCT: readonly Fault[] = [
     test: 'a replaced subscription leaves',
     edits: [
       edit(
-        'src/broker/mqtt/retained/retained-feed',
-        'current !== undefined && !this.goesOn(',
-        'false && !this.goesOn(',
+        'src/broker/mqtt/retained/feed-output',
+        'current !== undefined && !this.filters.goesOn(',
+        'false && !this.filters.goesOn(',
       ),
     ],
   },

@@ -1,7 +1,7 @@
 /**
  * The publisher of a message, which travels and is stored with it if a tap matches its topic (mqtt/dispatch/taps.ts). A flag
  * of the frame or record announces it, so a client can neither forge it nor receive it. A retained message has one, without
- * the user, only if its connection has had a subscription with No Local (mqtt/retained/retained-feed.ts).
+ * the user, only if its connection has had a subscription with No Local (mqtt/retained/feed-output.ts).
  *
  * It precedes the message's properties, and is encoded as a user property whose name is the client id and whose value is
  * the user.

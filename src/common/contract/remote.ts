@@ -18,7 +18,7 @@ import { originEnd } from './origin.js';
  * - The messages with the same `source` are kept in order. For an ordered group it identifies the publisher.
  * - `ageMs` is the time since the message reached its broker. It lacks the time on the link.
  * - A message that is also queued or retained has STAMP_MARK, u53 publishedAtMs before its `ageMs`, so that its
- *   two copies can be recognized as one message (mqtt/delivery/copy-balance.ts, mqtt/retained/retained-feed.ts).
+ *   two copies can be recognized as one message (mqtt/delivery/copy-balance.ts, mqtt/retained/feed-output.ts).
  *   So has a message that expires, because a cut or a frozen node can keep it on the link for many seconds.
  * - The highest bit of that time says that a retained message is no status (fence.ts). Nor is any message of a HOST_BATCH.
  * - A frame has a callId if QoS 1 or 2 is wanted. One reply (u8 STATUS) covers all its packets, and is sent once the

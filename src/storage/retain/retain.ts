@@ -99,7 +99,7 @@ import { WillHosts } from './will-hosts.js';
  * forwarded from a connection but sent because of the subscription (hence RETAIN 1; [MQTT-3.3.1-8] of 3.1.1), and
  * [MQTT-3.3.1-9] requires it to be sent. A client that does not want it uses Retain Handling. mosquitto 2.0 behaves
  * in the same way. The mqtt thread keeps a client's later messages from it, for which some are stored with an origin
- * (mqtt/retained/retained-feed.ts).
+ * (mqtt/retained/feed-output.ts).
  *
  * Difference from BifroMQ: BifroMQ consults an index per tenant, whereas here the store's key order is the index.
  */

@@ -101,3 +101,20 @@ export class RetainedRequest {
     this.endMessage();
   }
 }
+
+/** A retained message that a lookup has found for a subscription. */
+export interface Found {
+  readonly publication: Publication;
+  readonly start: Start;
+}
+
+export const topicOf = ({ publication }: Found): string => publication.topicBytes.toString('utf8');
+
+export function qosOf({ publication, start }: Found): number {
+  return Math.min(publication.qos, start.subscription.qos);
+}
+
+/** Returns whether a lookup has No Local, and has begun after its SUBSCRIBE. */
+export function skipsOwn({ subscription, request, tie }: Start): boolean {
+  return subscription.noLocal && request.step === NO_TURN && tie === undefined;
+}

@@ -75,7 +75,7 @@ export function detach(session: Session, text: string): boolean {
 
 /** Ends the lookup of a subscription that is replaced or removed. A stored one outlives its connection, as does its progress. */
 export function endRetained(session: Session, subscription: Subscription): void {
-  session.retainedFeed?.prune(subscription);
+  session.retainedFeed?.filters.prune(subscription);
   if (!session.ended) session.storedQueue?.retainedProgress?.forget(subscription.filter);
 }
 

@@ -245,7 +245,7 @@ export class Subscribing extends Control {
     for (const { options, start } of granted)
       if (awaitsRetained({ options }) && isCurrent(session, start.subscription))
         session.storedQueue!.retainedProgress?.onStored(start.subscription);
-    feed.add(
+    feed.filters.add(
       this.retained!,
       granted
         .filter(each => each.getsRetained && mayFindRetained(session, each.filter.filter))
@@ -288,7 +288,7 @@ export class Subscribing extends Control {
   override onLeft(): void {
     const { retained, session } = this;
     if (retained?.isDone !== false) return;
-    for (const { subscription } of retained.starts ?? []) session.retainedFeed!.prune(subscription);
+    for (const { subscription } of retained.starts ?? []) session.retainedFeed!.filters.prune(subscription);
   }
 }
 
@@ -317,7 +317,7 @@ function startLookup(
 /** Gives a subscription the rest of the retained messages of the one that it replaces. Returns whether it keeps the mark. */
 function inheritLookup(session: Session, old: Subscription, subscription: Subscription): boolean {
   const progress = session.storedQueue?.retainedProgress;
-  session.retainedFeed!.inherit(old, subscription);
+  session.retainedFeed!.filters.inherit(old, subscription);
   if (mayResume(session, subscription) && progress?.pass(old.filter)) return true;
   progress?.forget(old.filter);
   return false;

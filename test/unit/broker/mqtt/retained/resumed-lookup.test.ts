@@ -133,7 +133,7 @@ it('keeps no inherited lookup of a subscription that it has removed', () => {
     broker.advance(3000);
   }
   const { retainedFeed } = broker.shards[0].sessions.get({ tenant: 'default', clientId: 'tracker' });
-  expect(retainedFeed.waiting.size).toBe(0);
+  expect(retainedFeed.filters.waiting.size).toBe(0);
 });
 
 it.each([

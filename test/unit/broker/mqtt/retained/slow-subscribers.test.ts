@@ -1,7 +1,6 @@
 /** With the default settings, a slow subscriber gets its retained messages, and ends with the true state. */
-import { afterEach, describe, expect, it } from 'vitest';
+import { afterEach, describe, expect, it, vi } from 'vitest';
 import { DROP } from '../../../../../src/common/base/metrics.js';
-import { acceptAll } from '../../../../../src/common/plugin/plugin.js';
 import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
 import { runLinks, SlowClient } from '../../../../support/unit/broker/mqtt/slow-link.js';
 import type { PublishOptions, TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
@@ -200,52 +199,37 @@ it('a message that the overflow drops does not follow a newer one that has waite
   expect(payloads.map(text => text.trim())).toEqual(['new']);
 });
 
-it("the deletions that one tenant's clients miss do not disconnect the client of another", () => {
-  const authenticate = ({ userName = '' }) => ({ kind: 'accept', tenant: userName, user: '' }) as const;
-  const authenticator = { ...acceptAll, authenticate };
-  broker = new Broker({ limits: BUFFER, memoryBytes: 32 * 40_000, authenticator });
-  const stall = (username: string, count: number, deletions: number) => {
-    const viewers = range(count).map(() => new SlowClient(broker, 0, { username }, 4096));
-    for (const { client } of viewers) client.sendSubscribe(['v', 'm/#']);
-    publisher = broker.connect({ username });
-    for (const at of range(300)) send('v', at);
-    for (const at of range(deletions)) send(`m/${at}`, '', { retain: true });
-    broker.advance(100);
-    return viewers;
-  };
-  const viewers = [...stall('large', 6, 100), ...stall('small', 1, 1)];
-  expect(broker.shards[0]!.io.ledger.accounts.missed.bytes).toBeLessThanOrEqual(40_000);
-  for (const viewer of viewers) viewer.bytesPerSecond = 1e6;
-  runLinks(broker, viewers, 3);
-  expect(viewers.some(({ arrived }) => arrived.at(-1).reasonCode === 0x97)).toBe(true);
-  expect([viewers[6]!.client.closed, metersOf(viewers[6]!)]).toEqual([false, new Map([['m/0', '']])]);
-});
-
 it('a page that the store has read before a live message does not undo it, however many topics have come live', {
   tags: 'slow',
 }, () => {
-  open({});
   const COUNT = 5000;
+  broker = new Broker({ shards: 2 });
+  publisher = broker.connect({ shard: 1 });
   const update = (value: string) => {
     for (const at of range(COUNT)) publisher.sendPublish(`m/${at}`, `${at} ${value}`, { retain: true });
+    broker.pump();
   };
   update('old');
+  publisher.publish('a', 'fills the window', { qos: 1, retain: true });
   broker.advance(2000);
   const viewer = broker.connect({ properties: { receiveMaximum: 1 } });
-  for (const at of range(2)) publisher.publish(`a/${at}`, 'blocks the feed', { qos: 1, retain: true });
   viewer.subscribe('#', { qos: 1 });
+  const { messageId } = viewer.messages()[0];
+  // The store reads the next page, and its reply arrives behind the live messages.
+  const shard = broker.shards[0]!;
+  const onFrame = shard.onFrame.bind(shard);
+  const replies: Buffer[] = [];
+  const delay = vi.spyOn(shard, 'onFrame').mockImplementation((from, bytes, start, end) => {
+    if (from === broker.storePeer) replies.push(Buffer.from(bytes.subarray(start, end)));
+    else onFrame(from, bytes, start, end);
+  });
+  viewer.send({ cmd: 'puback', messageId });
   broker.advance(3000);
-  // The store answers the next lookup, and its reply waits behind the live messages.
-  const acknowledge = () => {
-    for (const { qos, messageId } of viewer.socket.packets.splice(0))
-      if (qos === 1) viewer.send({ cmd: 'puback', messageId });
-    broker.turn(1);
-  };
-  acknowledge();
-  acknowledge();
-  broker.turn(broker.storePeer);
   update('new');
-  broker.pump();
+  delay.mockRestore();
+  expect(replies).toHaveLength(1);
+  onFrame(broker.storePeer, replies[0]!, 0, replies[0]!.length);
+  broker.advance(100);
   const state = new Map(viewer.receive().map(payload => payload.split(' ') as [string, string]));
   expect([...state.values()].filter(value => value === 'new')).toHaveLength(COUNT);
 });

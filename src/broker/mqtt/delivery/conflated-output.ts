@@ -27,6 +27,8 @@ export class ConflatedOutput implements Viewer {
   /** The cluster time since which the oldest waiting message may have waited. Undefined unless the session is behind. */
   waitingSinceMs: number | undefined;
   private readonly conflation: Conflation;
+  /** A filter that covers the subscriptions which the session has had to conflated topics. */
+  private scope: string | undefined;
   /** Null unless the session is behind. */
   private position: Position | null = null;
   /** The last change before the session fell behind, and before each subscription that it has made since. */
@@ -81,7 +83,7 @@ export class ConflatedOutput implements Viewer {
       if (!this.isHeld && (!connection.isBehind || connection.catchUp())) return false;
       const { conflatedTopics } = connection.policy.features;
       if (session.ended || !isConflated(conflatedTopics, publication)) return false;
-      this.position = this.conflation.join(session, conflatedTopics, publication);
+      this.position = this.conflation.join(session, conflatedTopics, this.scope ?? '#', publication);
       this.joinedSeq = this.position.passedSeq;
       this.taken = 0;
       this.creditedAtBytes = this.window.deliveredBytes;
@@ -90,7 +92,7 @@ export class ConflatedOutput implements Viewer {
       this.watch();
     } else if (!isConflated(this.position.latest.filters, publication)) return false;
     this.position.latest.record(publication).waiting++;
-    if (++this.taken === PARKED_FROM) this.conflation.park(session, this.position);
+    if (++this.taken === PARKED_FROM) this.conflation.park(session);
     if (isOwn) this.noteOwn(publication);
     return true;
   }
@@ -102,17 +104,19 @@ export class ConflatedOutput implements Viewer {
       latest.record(publication).publisher = this.session.clientId;
   }
 
-  /** Lets the window see through proxies if one of these filters may get conflated messages. Other clients need no pings. */
-  followDeliveryOf(filters: readonly string[]): void {
+  /** Notes those of the session's filters that may get conflated messages. Only then does its window need pings to see through proxies. */
+  addFilters(filters: readonly string[]): void {
     const { socket, policy } = this.session.connection;
-    const isConflatable = (filter: string) =>
-      policy.features.conflatedTopics.some(topics => overlaps(topics, filter));
-    if (socket.followDelivery !== undefined && filters.some(isConflatable)) socket.followDelivery();
+    for (const filter of filters) {
+      if (!policy.features.conflatedTopics.some(topics => overlaps(topics, filter))) continue;
+      if (this.scope === undefined) socket.followDelivery?.();
+      this.scope = commonFilter(this.scope ?? filter, filter);
+    }
   }
 
   /** A new subscription gets none of the waiting messages, unless it replaces an `old` one that would. */
   onSubscribed(subscription: Subscription, old: Subscription | undefined): void {
-    this.followDeliveryOf([subscription.filter]);
+    this.addFilters([subscription.filter]);
     if (this.position === null) return;
     const seq = old === undefined ? this.position.latest.seq : this.seqBefore(old);
     (this.subscribedSeqs ??= new WeakMap()).set(subscription, seq);
@@ -185,7 +189,7 @@ export class ConflatedOutput implements Viewer {
 
   /** Gives up the waiting messages, of which there are none unless the session has ended. */
   leave(): void {
-    if (this.position !== null) this.conflation.leave(this.session, this.position);
+    if (this.position !== null) this.conflation.leave(this.session);
     this.position = this.subscribedSeqs = null;
     this.waitingSinceMs = undefined;
   }
@@ -226,4 +230,15 @@ export class ConflatedOutput implements Viewer {
     connection.resumeSending();
     return this.isBehind;
   }
+}
+
+/** Returns a filter that covers both, and keeps the levels in which they agree. */
+function commonFilter(one: string, other: string): string {
+  const [levels, others] = [one.split('/'), other.split('/')];
+  const common: string[] = [];
+  for (let at = 0; at < Math.max(levels.length, others.length); at++) {
+    if ((levels[at] ?? '#') === '#' || (others[at] ?? '#') === '#') return [...common, '#'].join('/');
+    common.push(levels[at] === others[at] ? levels[at]! : '+');
+  }
+  return common.join('/');
 }

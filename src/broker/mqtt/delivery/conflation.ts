@@ -35,15 +35,20 @@ export interface Viewer {
   poll(): boolean;
 }
 
-/** The sessions that are behind on the same filters. */
+/**
+ * The sessions that are behind on the same filters, and whose subscriptions have the same scope. Each reads all changes of its
+ * group, which therefore keeps only those that one of them subscribes to.
+ */
 interface Group {
+  readonly key: string;
   readonly latest: LatestMessages;
   readonly positions: Map<QueueOwner, Position>;
   readonly parked: Set<Subscriber>;
 }
 
-/** The groups of one tenant, by their filters. */
+/** The groups of one tenant, by their keys. */
 class TenantGroups extends Map<string, Group> {
+  readonly ofSession = new Map<Subscriber, Group>();
   /** The receivers that stand for each list of subscriptions, for messages of QoS 0 and for the others. */
   readonly lists: WeakMap<readonly Subscription[], readonly Subscription[]>[] = [];
 
@@ -69,36 +74,38 @@ export class Conflation implements ReceiverFilter {
   }
 
   /** Keeps the messages on these filters for a session, beginning with the one that is being delivered. */
-  join(session: QueueOwner, filters: readonly string[], publication: Publication): Position {
+  join(session: QueueOwner, filters: readonly string[], scope: string, publication: Publication): Position {
     const groups = this.tenants.getOrInsertComputed(session.tenant.name, () => new TenantGroups());
-    const { latest, positions } = groups.getOrInsertComputed(keyOf(filters), () => {
-      groups.onChanged();
-      return {
-        latest: new LatestMessages(filters, this.onDiscarded),
-        positions: new Map(),
-        parked: new Set(),
-      };
-    });
-    const position = new Position(latest, latest.record(publication).seq - 1);
-    positions.set(session, position);
+    // No filter contains this character.
+    const group = groups.getOrInsertComputed([scope, ...filters].join('\0'), key => ({
+      key,
+      latest: new LatestMessages(filters, this.onDiscarded),
+      positions: new Map(),
+      parked: new Set(),
+    }));
+    const position = new Position(group.latest, group.latest.record(publication).seq - 1);
+    group.positions.set(session, position);
+    groups.ofSession.set(session, group);
+    groups.onChanged();
     this.dispatcher.conflation = this;
     return position;
   }
 
-  park(session: QueueOwner, { latest }: Position): void {
+  park(session: QueueOwner): void {
     const groups = this.tenants.get(session.tenant.name)!;
-    groups.get(keyOf(latest.filters))!.parked.add(session);
+    groups.ofSession.get(session)!.parked.add(session);
     groups.onChanged();
   }
 
-  leave(session: QueueOwner, { latest }: Position): void {
+  leave(session: QueueOwner): void {
     const groups = this.tenants.get(session.tenant.name)!;
-    const { positions, parked } = groups.get(keyOf(latest.filters))!;
+    const { key, latest, positions, parked } = groups.ofSession.get(session)!;
+    groups.ofSession.delete(session);
     positions.delete(session);
     if (parked.delete(session) || positions.size === 0) groups.onChanged();
     if (positions.size > 0) return;
     latest.removeUpTo(latest.seq);
-    groups.delete(keyOf(latest.filters));
+    groups.delete(key);
     if (groups.size > 0) return;
     this.tenants.delete(session.tenant.name);
     this.recharge(session.tenant.name);
@@ -122,14 +129,22 @@ export class Conflation implements ReceiverFilter {
     const lists = (groups.lists[qos === 0 ? 0 : 1] ??= new WeakMap());
     let receivers = lists.get(subscriptions);
     if (receivers !== undefined) return receivers;
-    receivers = subscriptions;
-    for (const { latest, parked } of groups.values()) {
-      const standIn = new StandIn(this, topic!.tenant, latest);
-      const served = [new Subscription(standIn as Receiver as Subscriber, '', 0, null, null, null)];
-      for (const one of receivers)
-        (parked.has(one.subscriber) && (qos === 0 || one.qos === 0) ? standIn.parked : served).push(one);
-      receivers = served;
-    }
+    const standIns = new Map<Group, StandIn>();
+    const served = subscriptions.filter(one => {
+      const group = groups.ofSession.get(one.subscriber);
+      if (group === undefined) return true;
+      const standIn = standIns.getOrInsertComputed(
+        group,
+        () => new StandIn(this, topic!.tenant, group.latest),
+      );
+      const isParked = group.parked.has(one.subscriber) && (qos === 0 || one.qos === 0);
+      if (isParked) standIn.parked.push(one);
+      return !isParked;
+    });
+    receivers = Array.from(
+      standIns.values(),
+      standIn => new Subscription(standIn as Receiver as Subscriber, '', 0, null, null, null),
+    ).concat(served);
     lists.set(subscriptions, receivers);
     return receivers;
   }
@@ -179,9 +194,6 @@ export class Conflation implements ReceiverFilter {
   }
 }
 
-/** No filter contains this character. */
-const keyOf = (filters: readonly string[]): string => filters.join('\0');
-
 /** Removes the changes that all sessions have passed. */
 function removePassed({ latest, positions }: Group): void {
   let seq = latest.seq;
@@ -209,7 +221,7 @@ class StandIn implements Receiver {
     const { latest, parked } = this;
     const { source } = this.conflation;
     if (!isConflated(latest.filters, publication)) deliver(publication, parked, source);
-    // A waiting message is outdated even if its session gets this one in another way, or may not read it.
+    // A waiting message is outdated even if its session gets this one in another way.
     else if (parked.length > 0 || latest.latestOf(publication.topic!.name) !== undefined) {
       const change = latest.record(publication);
       change.waiting += parked.length;

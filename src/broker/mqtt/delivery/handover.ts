@@ -5,7 +5,7 @@ import type { Publication } from '../message/publication.js';
 import { merge, type Subscription } from '../message/subscription.js';
 import { CopyBalance } from './copy-balance.js';
 import type { InboxQueue } from './inbox-queue.js';
-import { deliverQos0 } from './qos0.js';
+import { joinLine } from './line.js';
 import { subscriptionsTo } from './read-acl.js';
 import type { QueueOwner } from './session-queue.js';
 
@@ -195,9 +195,7 @@ export class Handover {
 
   private send({ publication, subscription, counterpart }: Held): void {
     if (counterpart !== undefined && !this.balance.admitsLive(publication, counterpart.ids)) return;
-    if (publication.retain) this.session.retainedFeed?.seen.note(publication, subscription.ids);
-    if (this.session.outputOrder?.held.take(publication, subscription, 0)) return;
-    deliverQos0(this.session, publication, subscription);
+    joinLine(this.session, publication, subscription, 0);
   }
 }
 

@@ -14,7 +14,7 @@ import { LINE } from '../thread/work-limit.js';
 import { CopyBalance } from './copy-balance.js';
 import type { InboxQueue } from './inbox-queue.js';
 import { changeQos0Mode, markQueueEnd } from './inbox-requests.js';
-import { deliverQos0 } from './qos0.js';
+import { joinLine } from './line.js';
 import { ReaderLag } from './reader-lag.js';
 import type { QueueOwner } from './session-queue.js';
 
@@ -265,11 +265,8 @@ export class Qos0Paths {
     );
     this.state = LIVE;
     if (lag.isSlow) session.io.overflows.markSlow(session.connection);
-    for (const { publication, subscription } of this.takeHeld(balance)) {
-      if (publication.retain) session.retainedFeed?.seen.note(publication, subscription.ids);
-      if (!session.outputOrder?.held.take(publication, subscription, 0))
-        deliverQos0(session, publication, subscription);
-    }
+    for (const { publication, subscription } of this.takeHeld(balance))
+      joinLine(session, publication, subscription, 0);
     this.followSetting();
     this.releaseChanges();
     session.turns.endTurn();

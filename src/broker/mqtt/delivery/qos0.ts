@@ -2,8 +2,7 @@ import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
 import type { QueueOwner } from './session-queue.js';
 
-/** Sends messages at QoS 0. Behind a full output buffer they wait in the connection's overflow, or are dropped. */
-
+/** Sends a message at QoS 0. Behind a full output buffer it waits in the connection's overflow, or is dropped. */
 export function deliverQos0(session: QueueOwner, publication: Publication, subscription: Subscription): void {
   const { connection } = session;
   const retain = subscription.retainAsPublished && publication.retain ? 1 : 0;

@@ -80,7 +80,7 @@ export interface QueueOwner extends Subscriber {
   onStoreLost(reason: StoreLoss): void;
 }
 
-/** Keeps a retained message from repeating or undoing a live one (retained/retained-feed.ts). */
+/** Keeps a retained message from repeating or undoing a live one (retained/feed-output.ts). */
 interface RetainedFilter {
   readonly seen: { note(publication: Publication, ids: readonly number[] | null): void };
   shouldSendQueued(publication: Publication, retain: number, subscription: Subscription): boolean;

@@ -1,5 +1,6 @@
 /** A session as the `Subscriber` to which messages are dispatched. message/subscriber.ts describes the functions. */
 
+import { joinLine } from '../delivery/line.js';
 import { deliverQos0 } from '../delivery/qos0.js';
 import { countDenied } from '../delivery/read-acl.js';
 import type { Publication } from '../message/publication.js';
@@ -31,11 +32,7 @@ export function deliverTo(
   if (publication.origin !== null && isStoredByTap(session, publication)) return true;
   if (session.queue.qos0Paths?.take(publication, subscription)) return true;
   if (effective === 0 && session.conflated?.take(publication, isOwn)) return true;
-  if (retain) session.retainedFeed?.seen.note(publication, subscription.ids);
-  if (session.outputOrder?.held.take(publication, subscription, effective)) return true;
-  if (effective > 0) return session.queue.offer(publication, subscription, effective);
-  deliverQos0(session, publication, subscription);
-  return true;
+  return joinLine(session, publication, subscription, effective);
 }
 
 /** Only a bridge to another broker needs this check. A receiver inside the broker drops such a copy itself. */

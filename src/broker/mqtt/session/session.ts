@@ -180,7 +180,7 @@ export class Session extends Publisher implements WatchedSession {
     const isOn = connection.policy.features.conflatedTopics.length > 0;
     if (isOn) this.conflated ??= new ConflatedOutput(this, this.sessions.conflation);
     connection.window = isOn ? this.conflated!.window : null;
-    this.conflated?.followDeliveryOf(this.subscriptions.filters());
+    this.conflated?.addFilters(this.subscriptions.filters());
   }
 
   /** Frees the memory that only speeds up further messages. */
@@ -484,7 +484,7 @@ export class Session extends Publisher implements WatchedSession {
   }
 
   onMissed(publication: Publication, lookedUpFor?: Subscription): void {
-    if (lookedUpFor === undefined) this.retainedFeed?.onLiveDropped();
+    if (lookedUpFor === undefined) this.retainedFeed?.pace.onLiveDropped();
     const isState = publication.retain || lookedUpFor !== undefined;
     if (isState && !this.ended && this.connection.socket.bridge === undefined)
       this.openRepair().owe(publication, lookedUpFor?.filter);

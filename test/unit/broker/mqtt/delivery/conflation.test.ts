@@ -1,6 +1,7 @@
 /** `features.conflatedTopics` on a broker without sockets and clocks. */
 import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it, vi } from 'vitest';
+import { SubscriptionSet } from '../../../../../src/broker/mqtt/delivery/subscription-set.js';
 import { Session } from '../../../../../src/broker/mqtt/session/session.js';
 import { CONFLATED, DELIVERIES, DROP } from '../../../../../src/common/base/metrics.js';
 import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
@@ -184,6 +185,18 @@ describe('a stalled viewer', () => {
     expect(fast.messages).toHaveLength(100);
   });
 
+  it('reads only the changes of viewers with similar filters', () => {
+    open();
+    const regions = range(10).map(region => view(0, [`v/${region}/+/x`, `v/${region}/+/y`, 'other']));
+    for (const at of range(2000)) send(`v/${at % 10}/${at}/x`, at);
+    broker.pump();
+    const matching = vi.spyOn(SubscriptionSet.prototype, 'matching');
+    recover();
+    expect(regions.map(({ messages }) => messages.length)).toEqual(range(10).map(() => 200));
+    expect(matching.mock.calls.length).toBeGreaterThan(0);
+    expect(matching.mock.calls.length).toBeLessThanOrEqual(2000);
+  });
+
   it('gets an empty retained message like any other value', () => {
     open();
     const viewer = stalled(['m/1']);
@@ -259,7 +272,7 @@ describe('a stalled viewer', () => {
   });
 
   it('is disconnected if the latest messages outgrow their memory, and others stay', { tags: 'slow' }, () => {
-    open();
+    open({ memoryBytes: 2 ** 30 });
     const [viewer, fast] = [stalled(['v/#']), view(FAST, ['v/0'])];
     run(7, tick => publisher.sendPublish(`v/${tick}`, Buffer.alloc(1_000_000)));
     expect([viewer.client.closed, fast.client.closed]).toEqual([true, false]);

@@ -1,0 +1,21 @@
+import type { Publication } from '../message/publication.js';
+import type { Subscription } from '../message/subscription.js';
+import { deliverQos0 } from './qos0.js';
+import type { QueueOwner } from './session-queue.js';
+
+/**
+ * Appends a live message of an ordinary subscription to its session's line (retained/owed-topics.ts), which sends it at once
+ * if nothing waits. Returns false if a full queue has dropped it.
+ */
+export function joinLine(
+  session: QueueOwner,
+  publication: Publication,
+  to: Subscription,
+  qos: number,
+): boolean {
+  if (publication.retain) session.retainedFeed?.seen.note(publication, to.ids);
+  if (session.outputOrder?.held.take(publication, to, qos)) return true;
+  if (qos > 0) return session.queue.offer(publication, to, qos);
+  deliverQos0(session, publication, to);
+  return true;
+}

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { jsonOf } from '../../common/base/json.js';
 import type { TopicRule } from '../../common/plugin/plugin.js';
 import { covers } from '../../common/topic/topic.js';
 import { intersects } from '../auth/acl.js';
@@ -135,14 +136,6 @@ export function translateDynamicSecurity(text: string, path: string): DynamicSec
   const kept = new Set(users.map(({ name }) => name));
   const leftOut = file.clients.map(({ username }) => username).filter(name => !kept.has(name));
   return { users, anonymousRules, leftOut, filtersDeliveries, problems };
-}
-
-function jsonOf(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
 }
 
 function hashOf({ encoded_password, password, salt, iterations }: Client): string | undefined {

@@ -1,4 +1,4 @@
-import { isObject } from '../../common/base/json.js';
+import { isObject, jsonOf } from '../../common/base/json.js';
 import { EXAMPLES, parseAmount, unitOf } from '../../common/base/units.js';
 import { isPlainFilter } from '../../common/topic/topic.js';
 import {
@@ -68,11 +68,7 @@ export function valueOfText(key: string, text: string): SettingValue | null {
 /** Takes filters between commas, or a list in JSON, which may be empty and whose filters may contain commas. */
 function filtersOfText(text: string): string[] | string {
   if (!text.startsWith('[')) return text.split(',').map(filter => filter.trim());
-  try {
-    return JSON.parse(text);
-  } catch {
-    return text;
-  }
+  return (jsonOf(text) as string[] | undefined) ?? text;
 }
 
 /** Is the inverse of `valueOfText`. */

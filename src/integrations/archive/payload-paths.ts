@@ -1,4 +1,5 @@
 /** Finds the readings in payloads by their paths, such as `.axes[0].speed`. A payload that is one value has the path `.`. */
+import { jsonOf } from '../../common/base/json.js';
 import { readingOf, repaired } from './readings.js';
 
 /** A chart knows this many readings, objects and arrays. Once it has met more, it looks only at those that it knows. */
@@ -24,7 +25,7 @@ export function stepsOf(path: string): Step[] | undefined {
   if (path === '.') return [];
   const found = [...path.matchAll(STEP)];
   if (path === '' || found.map(([text]) => text).join('') !== path) return undefined;
-  const steps = found.map(([, key, json]) => key ?? (parseJson(json!) as Step | undefined));
+  const steps = found.map(([, key, json]) => key ?? (jsonOf(json!) as Step | undefined));
   return steps.every(step => step !== undefined) ? steps : undefined;
 }
 
@@ -48,7 +49,7 @@ export class ReadingFinder {
   read(payload: Buffer): void {
     if (payload.length > PAYLOAD_BYTES_MAX) return;
     const text = repaired(payload.toString());
-    const value = /^\s*[[{"]/.test(text) ? parseJson(text) : text;
+    const value = /^\s*[[{"]/.test(text) ? jsonOf(text) : text;
     if (this.steps === undefined) return this.visit(this.root, value);
     const reading = readingOf(this.steps.reduce(innerOf, value));
     if (reading !== undefined) this.onReading(this.path!, reading);
@@ -90,12 +91,4 @@ function isContainer(value: unknown): value is object {
 function innerOf(value: unknown, step: Step): unknown {
   const fits = isContainer(value) && Array.isArray(value) === (typeof step === 'number');
   return fits && Object.hasOwn(value, step) ? (value as Record<Step, unknown>)[step] : undefined;
-}
-
-function parseJson(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
 }

@@ -1,3 +1,4 @@
+import { jsonObjectOf } from '../../common/base/json.js';
 import { BRIDGE_ID_PREFIX } from '../../common/contract/bridges.js';
 
 const CROSSED_MAX = 200;
@@ -60,7 +61,7 @@ export class SyncRecord {
   /** Any client of the tenant may have written the payload, so a field that is missing or wrong keeps its value. */
   decode(payload: string): void {
     const startedAtMs = this.syncedAtMs;
-    const { syncedAtMs, address, topics, hasSeparateBrokers, deleted, crossed } = fieldsOf(payload);
+    const { syncedAtMs, address, topics, hasSeparateBrokers, deleted, crossed } = jsonObjectOf(payload) ?? {};
     if (typeof syncedAtMs === 'number') this.syncedAtMs = Math.min(syncedAtMs, startedAtMs);
     if (typeof address === 'number') this.address = address;
     if (typeof topics === 'number') this.topics = topics;
@@ -83,14 +84,6 @@ function shortened(pairs: Iterable<Pair>): Pair[] {
     kept.push(pair);
   }
   return kept;
-}
-
-function fieldsOf(payload: string): Record<string, unknown> {
-  try {
-    return JSON.parse(payload) ?? {};
-  } catch {
-    return {};
-  }
 }
 
 function pairsOf(list: unknown): Pair[] {

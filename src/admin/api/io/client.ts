@@ -5,6 +5,7 @@ import type { Config } from '../../../broker/config/config.js';
 import { shownUrl } from '../../../broker/config/redaction.js';
 import { NO_BYTES } from '../../../common/base/bytes.js';
 import { ShoalError } from '../../../common/base/errors.js';
+import { jsonOf } from '../../../common/base/json.js';
 import { joinRaw, RAW_TYPE, splitRaw } from '../../control/raw-body.js';
 import type { Method } from '../../control/route.js';
 import {
@@ -280,10 +281,6 @@ function remedyFor(path: string, status: number, words: string): string | undefi
 }
 
 function parsed(text: string): { readonly error?: unknown } | undefined {
-  try {
-    const value: unknown = JSON.parse(text);
-    return typeof value === 'object' && value !== null ? value : undefined;
-  } catch {
-    return undefined;
-  }
+  const value = jsonOf(text);
+  return typeof value === 'object' && value !== null ? value : undefined;
 }

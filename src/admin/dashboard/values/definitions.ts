@@ -1,6 +1,7 @@
 /** Converts between the settings of a definition and the texts of its form. */
 
 import type { Settings } from '../../../broker/records/definitions.js';
+import { jsonOf } from '../../../common/base/json.js';
 import type { Field } from '../../ops/definitions/fields.js';
 import { amountIn, shownAmount } from './amounts.js';
 import { FieldError } from './field-errors.js';
@@ -49,11 +50,8 @@ export function parseField(field: Field, text: string, stored?: unknown): unknow
 /** A number or a structure in a mapping is shown as JSON, and is read back as that. */
 function likeStored(text: string, stored: unknown): unknown {
   if (stored === undefined || typeof stored === 'string') return text;
-  try {
-    return JSON.parse(text);
-  } catch {
-    return text;
-  }
+  const value = jsonOf(text);
+  return value === undefined ? text : value;
 }
 
 /** Applies a form to the stored settings. A field that was emptied becomes null, which also removes a secret. */

@@ -2,6 +2,7 @@
  * Lays out JSON without converting it. `JSON.parse` would round large numbers, reorder and merge keys, and refuse a
  * payload of which only the beginning is known.
  */
+import { jsonOf } from '../../../common/base/json.js';
 import { readingOf, repaired } from '../../../integrations/archive/readings.js';
 import { visible } from './format.js';
 
@@ -66,21 +67,12 @@ export function jsonLines(whole: string, isCut = false): JsonLine[] | undefined 
   if (isCut && (last === undefined || lines[0]?.kind !== 'bracket')) return undefined;
   const closers = open.map(({ closer }) => closer).reverse();
   const judged = isCut ? whole.slice(0, last!.index + last![0].length) + closers.join('') : whole;
-  return isJson(judged) ? lines : undefined;
+  return jsonOf(judged) === undefined ? undefined : lines;
 }
 
 function stepOf(key: string | undefined, index: number): string {
   if (key === undefined) return `[${index}]`;
   return /^"[\p{L}_][\p{L}\d_-]*"$/u.test(key) ? `.${key.slice(1, -1)}` : `[${key}]`;
-}
-
-function isJson(text: string): boolean {
-  try {
-    JSON.parse(text);
-    return true;
-  } catch {
-    return false;
-  }
 }
 
 /** Returns the readings of a payload by their paths. */

@@ -1,15 +1,4 @@
 /** Reads and adds the JSON field by which a device of MQTT 3 refers to a request. */
-import { isObject } from '../../../common/base/json.js';
-
-/** Returns undefined unless the text is a JSON object. */
-export function fieldsOf(text: string): Readonly<Record<string, unknown>> | undefined {
-  try {
-    const value: unknown = JSON.parse(text);
-    return isObject(value) ? value : undefined;
-  } catch {
-    return undefined;
-  }
-}
 
 /** Returns an id as text. A larger number than 2^53 is no id, because it has lost its last digits. */
 export function idOf(value: unknown): string | undefined {

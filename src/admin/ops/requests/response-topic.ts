@@ -6,11 +6,12 @@ import { wantsOf } from '../../../broker/mqtt/routing/local-routes.js';
 import type { Shard } from '../../../broker/mqtt/shard.js';
 import { AssertionError } from '../../../common/base/assert.js';
 import { bufferOf } from '../../../common/base/bytes.js';
+import { jsonObjectOf } from '../../../common/base/json.js';
 import { decodeProperties, viewOf } from '../../../common/clients/message-view.js';
 import { BRIDGE_ID_PREFIX } from '../../../common/contract/bridges.js';
 import { Message } from '../../../common/contract/message.js';
 import { isResentId } from '../../../common/contract/will.js';
-import { fieldsOf, idOf } from './json-fields.js';
+import { idOf } from './json-fields.js';
 import type { DeviceRequest, RequestOutcome } from './thread-messages.js';
 
 /** One call in the mqtt thread. */
@@ -82,7 +83,7 @@ export class ResponseTopic implements Subscriber {
       if (retain && ignoreRetained) return false;
       if (correlationDataBase64) return correlationDataBase64 === own;
       if (match.by !== 'field') return match.by === 'topic';
-      fields ??= fieldsOf(bufferOf(payload).toString()) ?? {};
+      fields ??= jsonObjectOf(bufferOf(payload).toString()) ?? {};
       return idOf(fields[match.name]) === match.value;
     };
     for (const exchange of this.exchanges)

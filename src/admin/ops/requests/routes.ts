@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { z } from 'zod';
+import { jsonObjectOf } from '../../../common/base/json.js';
 import { PUBLISH_BODY_BYTES_MAX } from '../../../common/clients/clients.js';
 import { message, properties } from '../../../common/clients/schemas.js';
 import { DELAYED_PREFIX } from '../../../common/topic/delay.js';
@@ -8,7 +9,7 @@ import { route, scopeOf } from '../../control/route.js';
 import { type ClientLimits, checkMessage, demand } from '../clients/checks.js';
 import { type ClusterAccess, tenantIn } from '../clients/request-context.js';
 import { TopicRights } from '../clients/topic-rights.js';
-import { fieldsOf, idOf, withField } from './json-fields.js';
+import { idOf, withField } from './json-fields.js';
 import { type DeviceRequest, publishedMessageOf, type RequestFailure } from './thread-messages.js';
 import type { WaitingCalls } from './waiting-calls.js';
 
@@ -147,7 +148,7 @@ function requestOf(body: NewRequest, tenant: string, ownTopic: string, limits: C
 
 function matchedByField(request: DeviceRequest, name: string): DeviceRequest {
   const payload = Buffer.from(request.message.payloadBase64, 'base64');
-  const fields = fieldsOf(payload.toString());
+  const fields = jsonObjectOf(payload.toString());
   demand(fields !== undefined, 'with a correlation field, the payload must be a JSON object, such as {}');
   if (Object.hasOwn(fields!, name)) {
     const value = idOf(fields![name]);

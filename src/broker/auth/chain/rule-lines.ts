@@ -1,4 +1,5 @@
 /** Access rules as people type them, such as `deny publish retain=true cmd/#`. The command and the dashboard share this. */
+import { jsonOf } from '../../../common/base/json.js';
 import type { TopicRule } from '../../../common/plugin/plugin.js';
 
 export type TypedRule = TopicRule & { readonly topic: string };
@@ -34,12 +35,8 @@ function needsQuotes(topic: string): boolean {
 /** Quotes count only around a topic that needs them. Any others belong to the topic. */
 function unquoted(text: string): string | undefined {
   if (!text.startsWith('"')) return undefined;
-  try {
-    const topic: string = JSON.parse(text);
-    return needsQuotes(topic) ? topic : undefined;
-  } catch {
-    return undefined;
-  }
+  const topic = jsonOf(text);
+  return typeof topic === 'string' && needsQuotes(topic) ? topic : undefined;
 }
 
 /** All these topics are legal, so they cause only a warning. Tenants choose them, so no pattern may take quadratic time. */

@@ -1,4 +1,4 @@
-import { isObject } from '../../../common/base/json.js';
+import { jsonObjectOf } from '../../../common/base/json.js';
 import { UnavailableError } from '../../../common/plugin/plugin.js';
 import type { Claims } from '../chain/claims.js';
 import type { Verdict } from '../chain/rights-chain.js';
@@ -49,7 +49,7 @@ function emqxResponse({ status, contentType, text }: HttpResponse): Response {
   if (status !== 200) return rejection(status);
   const fields = contentType.startsWith(FORM)
     ? Object.fromEntries(new URLSearchParams(text))
-    : objectOf(text);
+    : (jsonObjectOf(text) ?? {});
   const verdict = EMQX_VERDICTS.get(fields.result);
   if (verdict === undefined) throw otherFormat('has no result allow, deny or ignore');
   return { verdict, reason: `the server answers ${fields.result}`, fields };
@@ -65,7 +65,7 @@ function goAuthResponse({ status, text }: HttpResponse, isOk: (text: string) => 
 
 /** Go matches the names of fields in any letter case, and many servers write `Ok`. */
 function hasOkField(text: string): boolean {
-  const fields = Object.entries(objectOf(text)).filter(([name]) => name.toLowerCase() === 'ok');
+  const fields = Object.entries(jsonObjectOf(text) ?? {}).filter(([name]) => name.toLowerCase() === 'ok');
   if (fields.length === 0) throw otherFormat('has no field ok');
   return fields.every(([, value]) => value === true);
 }
@@ -98,13 +98,4 @@ function statusText(status: number): string {
 
 function otherFormat(error: string): UnavailableError {
   return new UnavailableError(`the answer ${error}; check the source's responseFormat`);
-}
-
-function objectOf(text: string): Claims {
-  try {
-    const json: unknown = JSON.parse(text);
-    return isObject(json) ? json : {};
-  } catch {
-    return {};
-  }
 }

@@ -1,6 +1,7 @@
 import { isUtf8 } from 'node:buffer';
 import pg from 'pg';
 import { PostgresConnection } from '../../../common/base/io/postgres-connection.js';
+import { jsonOf } from '../../../common/base/json.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
 import type { Outcome } from '../outcome.js';
 import { byteaArray, textArray } from './postgres-arrays.js';
@@ -231,11 +232,5 @@ function fitsJsonb(payload: Buffer): boolean {
 
 function isJson(payload: Buffer): boolean {
   const text = isUtf8(payload) ? payload.toString() : '';
-  if (!JSON_START.test(text)) return false;
-  try {
-    JSON.parse(text);
-    return true;
-  } catch {
-    return false;
-  }
+  return JSON_START.test(text) && jsonOf(text) !== undefined;
 }

@@ -1,3 +1,4 @@
+import { jsonObjectOf } from '../../../common/base/json.js';
 import { BOUNDARY_BYTES_MAX } from './status-codec.js';
 
 /**
@@ -187,13 +188,7 @@ function bytesOf(value: object): Uint8Array {
 }
 
 function objectOf(bytes: Uint8Array): Record<string, unknown> | undefined {
-  if (bytes.length > ORDER_BYTES_MAX) return undefined;
-  try {
-    const found: unknown = JSON.parse(Buffer.from(bytes).toString());
-    return typeof found === 'object' && found !== null ? (found as Record<string, unknown>) : undefined;
-  } catch {
-    return undefined;
-  }
+  return bytes.length > ORDER_BYTES_MAX ? undefined : jsonObjectOf(Buffer.from(bytes).toString());
 }
 
 function isId(value: unknown): value is number {

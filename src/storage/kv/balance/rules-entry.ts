@@ -1,4 +1,4 @@
-import { isObject } from '../../../common/base/json.js';
+import { isObject, jsonObjectOf } from '../../../common/base/json.js';
 import { changedRules, DEFAULT_RULES, type Rules } from './rules.js';
 
 /**
@@ -39,13 +39,8 @@ export function encodeOverrides({ changes, stopped, atMs }: RuleOverrides): Uint
  */
 export function decodeOverrides(bytes: Uint8Array): RuleOverrides | undefined {
   if (bytes.length > ENTRY_BYTES_MAX) return undefined;
-  let found: unknown;
-  try {
-    found = JSON.parse(Buffer.from(bytes).toString());
-  } catch {
-    return undefined;
-  }
-  if (!isObject(found) || found.version !== VERSION) return undefined;
+  const found = jsonObjectOf(Buffer.from(bytes).toString());
+  if (found?.version !== VERSION) return undefined;
   const { rules: changes, stopped, atMs } = found;
   if (!isObject(changes) || typeof changedRules(DEFAULT_RULES, changes) === 'string') return undefined;
   if (!Array.isArray(stopped) || stopped.length > STOPPED_MAX) return undefined;

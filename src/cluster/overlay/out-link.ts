@@ -1,3 +1,4 @@
+import { Fifo } from '../../common/base/fifo.js';
 import type { HostId } from '../underlay/message.js';
 import { LINK_BYTES_MAX } from './limits.js';
 
@@ -13,9 +14,6 @@ const OVERHEAD_BYTES = 128;
 
 /** At most this many bytes are in flight. A larger message is sent alone. */
 const WINDOW_BYTES = 262_144;
-
-/** Acknowledged messages are removed from the list once there are this many, and they make up more than half of it. */
-const COMPACT_MIN = 64;
 
 export function outgoingBytes({ from, to, bytes }: Outgoing): number {
   return OVERHEAD_BYTES + 2 * (from.length + to.length) + bytes.length;
@@ -34,9 +32,8 @@ export class OutLink {
   retryDueMs = Number.POSITIVE_INFINITY;
   /** Retries since the last progress. */
   retries = 0;
-  private queue: Outgoing[] = [];
-  /** Index and sequence number of the first that is not acknowledged. */
-  private head = 0;
+  private readonly queue = new Fifo<Outgoing>();
+  /** Sequence number of the first that is not acknowledged. */
   private first = 1;
   /** Sequence number of the next to be sent; falls back at a retry. */
   private next = 1;
@@ -50,7 +47,7 @@ export class OutLink {
   }
 
   get unacknowledged(): number {
-    return this.queue.length - this.head;
+    return this.queue.length;
   }
 
   /** A link that is empty takes any message. */
@@ -65,7 +62,7 @@ export class OutLink {
 
   /** Returns the next message that the window allows, with its sequence number. */
   takeNext(): { readonly message: Outgoing; readonly sequence: number } | undefined {
-    const message = this.queue[this.head + this.next - this.first];
+    const message = this.queue.at(this.next - this.first);
     if (message === undefined) return undefined;
     const bytes = outgoingBytes(message);
     if (this.windowBytes > 0 && this.windowBytes + bytes > WINDOW_BYTES) return undefined;
@@ -84,17 +81,12 @@ export class OutLink {
     if (sequence < this.first || sequence > this.sent) return 0;
     let freed = 0;
     for (; this.first <= sequence; this.first++) {
-      const bytes = outgoingBytes(this.queue[this.head]!);
+      const bytes = outgoingBytes(this.queue.shift()!);
       if (this.first < this.next) this.windowBytes -= bytes;
       freed += bytes;
-      this.head++;
     }
     if (this.next < this.first) this.next = this.first;
     this.bytes -= freed;
-    if (this.head >= COMPACT_MIN && this.head * 2 >= this.queue.length) {
-      this.queue = this.queue.slice(this.head);
-      this.head = 0;
-    }
     return freed;
   }
 

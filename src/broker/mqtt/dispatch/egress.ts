@@ -1,4 +1,5 @@
 import type { ByteReader } from '../../../common/base/bytes.js';
+import { Fifo } from '../../../common/base/fifo.js';
 import { hashText } from '../../../common/base/hash.js';
 import { type CounterBlock, HOST_HOPS } from '../../../common/base/metrics.js';
 import { OP, STATUS, type Status } from '../../../common/contract/contract.js';
@@ -105,8 +106,7 @@ export class Egress {
   /** The messages that wait for a full link, by peer. A peer without any has no entry. */
   private readonly waiting = new Map<number, Waiting[]>();
   /** The calls with a reply time-out, in the order in which they were sent. */
-  private readonly timedCalls: FrameCall[] = [];
-  private timedHead = 0;
+  private readonly timedCalls = new Fifo<FrameCall>();
 
   constructor(
     remote: Remote,
@@ -377,15 +377,11 @@ export class Egress {
   tick(): void {
     const { timedCalls } = this;
     const nowMs = this.monotonicMs();
-    while (this.timedHead < timedCalls.length) {
-      const call = timedCalls[this.timedHead]!;
-      if (!call.isDone && call.dueMs > nowMs) break;
-      this.timedHead++;
-      call.expire();
+    while (timedCalls.length > 0) {
+      const { isDone, dueMs } = timedCalls.at(0)!;
+      if (!isDone && dueMs > nowMs) break;
+      timedCalls.shift()!.expire();
     }
-    if (this.timedHead * 2 < timedCalls.length) return;
-    timedCalls.splice(0, this.timedHead);
-    this.timedHead = 0;
   }
 }
 

@@ -1,3 +1,4 @@
+import { Fifo } from '../../../common/base/fifo.js';
 import type { ReplicaId } from './configuration.js';
 import type { RaftLimits } from './settings.js';
 
@@ -32,10 +33,9 @@ export class Progress {
   mustPoke = false;
   /** The send time of the last probing or empty append. */
   requestedMs = Number.NEGATIVE_INFINITY;
-  /** The last index and the size of each unacknowledged append, oldest first, starting at `windowHead`. */
-  private readonly windowEnds: number[] = [];
-  private readonly windowSizes: number[] = [];
-  private windowHead = 0;
+  /** The last index and the size of each unacknowledged append, oldest first. */
+  private readonly windowEnds = new Fifo<number>();
+  private readonly windowSizes = new Fifo<number>();
   windowBytes = 0;
 
   constructor(id: ReplicaId, next: number, nowMs: number) {
@@ -50,7 +50,7 @@ export class Progress {
   }
 
   get windowMessages(): number {
-    return this.windowEnds.length - this.windowHead;
+    return this.windowEnds.length;
   }
 
   /** Returns whether appends to this follower must wait. */
@@ -75,16 +75,7 @@ export class Progress {
 
   /** Records that the follower has all entries up to `match`, and returns true if that advances its match index. */
   matched(match: number): boolean {
-    let head = this.windowHead;
-    while (head < this.windowEnds.length && this.windowEnds[head]! <= match)
-      this.windowBytes -= this.windowSizes[head++]!;
-    this.windowHead = head;
-    if (head === this.windowEnds.length) this.clearWindow();
-    else if (head > 64) {
-      this.windowEnds.splice(0, head);
-      this.windowSizes.splice(0, head);
-      this.windowHead = 0;
-    }
+    this.clearWindow(match);
     if (match <= this.match) return false;
     this.match = match;
     if (this.next <= match) this.next = match + 1;
@@ -132,7 +123,11 @@ export class Progress {
     this.clearWindow();
   }
 
-  private clearWindow(): void {
-    this.windowEnds.length = this.windowSizes.length = this.windowHead = this.windowBytes = 0;
+  /** Removes the appends that end at `lastIndex` or before it. */
+  private clearWindow(lastIndex = Number.POSITIVE_INFINITY): void {
+    while (this.windowEnds.length > 0 && this.windowEnds.at(0)! <= lastIndex) {
+      this.windowEnds.shift();
+      this.windowBytes -= this.windowSizes.shift()!;
+    }
   }
 }

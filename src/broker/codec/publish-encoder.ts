@@ -4,6 +4,7 @@ import { viewOf, WordCopy } from '../../common/base/word-copy.js';
 import { type ProtocolVersion, PUBLISH } from './codec.js';
 import { variableIntegerBytes, writeVariableInteger } from './encoder.js';
 import { PROPERTY } from './properties.js';
+import { endOfInteger } from './variable-integer.js';
 
 /**
  * One PUBLISH to be sent. The caller owns one, fills every field that differs from the last time, and writes it;
@@ -74,9 +75,7 @@ export function publishBodyLength(publish: OutgoingPublish): number {
 
 /** Returns the offset of the packet id in a packet of QoS 1 or 2 that was written at `at`. */
 export function packetIdOffset(publish: OutgoingPublish, packet: Buffer, at: number): number {
-  let last = at + 1;
-  while (packet[last]! >= 0x80) last++;
-  return last + 3 + publish.topicEnd - publish.topicStart;
+  return endOfInteger(packet, at + 1) + 2 + publish.topicEnd - publish.topicStart;
 }
 
 /** Writes the packet without its body ({@link publishBodyLength}), and returns where that would begin. */

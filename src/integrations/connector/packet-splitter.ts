@@ -1,7 +1,8 @@
+import { HEADER_BYTES_MAX } from '../../broker/codec/decoder.js';
+import { endOfCounted, endOfInteger } from '../../broker/codec/variable-integer.js';
+
 /** Receives one packet, which is [start, end) of `bytes`. Its variable header begins at `bodyStart`. */
 export type OnPacket = (bytes: Buffer, start: number, bodyStart: number, end: number) => void;
-
-const HEADER_BYTES_MAX = 5;
 
 /**
  * Cuts a stream into MQTT packets. A packet above `bytesMax` is cut off at that length and its rest is skipped, so that
@@ -42,18 +43,14 @@ export class PacketSplitter {
   private split(bytes: Buffer): boolean {
     let start = 0;
     while (start < bytes.length) {
-      let bodyStart = start + 1;
-      let bodyBytes = 0;
-      for (let shift = 0, byte = 0x80; byte >= 0x80; shift += 7) {
-        if (bodyStart - start === HEADER_BYTES_MAX) return false;
-        if (bodyStart === bytes.length) return this.keep(bytes.subarray(start), 0);
-        byte = bytes[bodyStart++]!;
-        bodyBytes |= (byte & 0x7f) << shift;
-      }
-      const end = Math.min(bodyStart + bodyBytes, start + this.bytesMax);
+      const bodyStart = endOfInteger(bytes, start + 1);
+      if (bodyStart - start > HEADER_BYTES_MAX) return false;
+      if (bodyStart > bytes.length) return this.keep(bytes.subarray(start), 0);
+      const packetEnd = endOfCounted(bytes, start + 1);
+      const end = Math.min(packetEnd, start + this.bytesMax);
       if (end > bytes.length) return this.keep(bytes.subarray(start), end - start);
       this.onPacket(bytes, start, bodyStart, end);
-      start = bodyStart + bodyBytes;
+      start = packetEnd;
     }
     this.skippedBytes = start - bytes.length;
     return true;

@@ -14,6 +14,7 @@ import {
   type SubscriptionRequest,
   UNSUBACK,
 } from '../../codec/codec.js';
+import { endOfCounted, endOfInteger } from '../../codec/variable-integer.js';
 import { shownUserName } from '../connection/client-log.js';
 
 /** The index is the packet type. */
@@ -113,26 +114,16 @@ function connectText(packet: ConnectPacket): string {
 
 /** Describes an encoded CONNACK, SUBACK, UNSUBACK, DISCONNECT or AUTH. */
 export function sentText(type: number, bytes: Buffer, version: ProtocolVersion): string {
-  const body = bytes.subarray(endOfLength(bytes, 1));
+  const body = bytes.subarray(endOfInteger(bytes, 1));
   if (type === CONNACK) {
     const code = body[1]!;
     return listed(OLD_CONNACK_CODES[code] ?? reasonText(code), body[0] === 1 && 'session present');
   }
   if (type === PUBACK || type === PUBREC) return ackText(body.readUInt16BE(0), body[2]!);
   if (type !== SUBACK && type !== UNSUBACK) return reasonText(body[0] ?? REASON.success);
-  const codes = [...body.subarray(version === 5 ? endOfProperties(body, 2) : 2).subarray(0, CODES_SHOWN_MAX)];
+  const codes = [...body.subarray(version === 5 ? endOfCounted(body, 2) : 2).subarray(0, CODES_SHOWN_MAX)];
   const results = codes.map(code =>
     type === SUBACK && code <= 2 ? `granted QoS ${code}` : reasonText(code),
   );
   return listed(`packet id ${body.readUInt16BE(0)}`, ...results);
-}
-
-/** Returns the offset after the Variable Byte Integer at `start`. */
-function endOfLength(bytes: Buffer, start: number): number {
-  return bytes.findIndex((byte, at) => at >= start && byte < 0x80) + 1;
-}
-
-function endOfProperties(bytes: Buffer, start: number): number {
-  const end = endOfLength(bytes, start);
-  return end + bytes.subarray(start, end).reduceRight((length, byte) => length * 0x80 + (byte & 0x7f), 0);
 }

@@ -22,6 +22,7 @@ import { PRESSURE } from '../../../common/base/memory-pressure.js';
 import { DISCONNECT, PINGREQ, PUBACK, PUBCOMP, PUBLISH, PUBREC, REASON } from '../../codec/codec.js';
 import { type Decoder, HEADER_BYTES_MAX } from '../../codec/decoder.js';
 import { PublishView } from '../../codec/publish-view.js';
+import { endOfCounted, endOfInteger } from '../../codec/variable-integer.js';
 import type { CloseCause } from '../../transport/transport.js';
 import type { Connection } from '../connection/connection.js';
 import { dropReceived } from '../session/publish-in.js';
@@ -135,7 +136,7 @@ export class ReadAhead {
     this.isBusy = true;
     while (this.head < this.scanned && !connection.stopped) {
       const start = this.head;
-      this.head = packetEndOf(this.buffer, start);
+      this.head = endOfCounted(this.buffer, start + 1);
       if (this.session.skipsGates && this.isDroppable(start, this.head) && VIEW.qos > 0) this.drop();
       // A waiting message refers to its bytes, and `buffer` is written again.
       else decoder.receive(Buffer.from(this.buffer.subarray(start, this.head)), connection);
@@ -246,7 +247,7 @@ export class ReadAhead {
   private endConnection(): void {
     const { connection, buffer } = this;
     const at = this.discard();
-    if (at >= 0) this.decoder.decodeOutOfTurn(buffer, at, packetEndOf(buffer, at), connection);
+    if (at >= 0) this.decoder.decodeOutOfTurn(buffer, at, endOfCounted(buffer, at + 1), connection);
     else if (this.hasTimedOut) connection.onKeepAliveTimeout();
     else connection.onClose(this.closed?.cause);
   }
@@ -325,7 +326,8 @@ export class ReadAhead {
   /** Reads a PUBLISH into `VIEW`, and returns whether it is valid. */
   private read(start: number, end: number): boolean {
     return (
-      VIEW.read(this.connection.version, this.buffer, start, bodyStartOf(this.buffer, start), end) === null
+      VIEW.read(this.connection.version, this.buffer, start, endOfInteger(this.buffer, start + 1), end) ===
+      null
     );
   }
 
@@ -348,8 +350,8 @@ export function countMessages(input: Buffer): number {
 
 /** Yields the type, start and end of each packet, up to the first that is incomplete or has an invalid length. */
 function* packetsIn(buffer: Buffer, start: number, end: number): Iterable<[number, number, number]> {
-  for (let at = start; bodyStartOf(buffer, at) <= Math.min(end, at + HEADER_BYTES_MAX);) {
-    const packetEnd = packetEndOf(buffer, at);
+  for (let at = start; endOfInteger(buffer, at + 1) <= Math.min(end, at + HEADER_BYTES_MAX);) {
+    const packetEnd = endOfCounted(buffer, at + 1);
     if (packetEnd > end) return;
     yield [buffer[at]! >> 4, at, packetEnd];
     at = packetEnd;
@@ -358,25 +360,10 @@ function* packetsIn(buffer: Buffer, start: number, end: number): Iterable<[numbe
 
 /** Returns the reason code of a DISCONNECT. */
 function reasonCodeOf(buffer: Buffer, start: number, end: number): number {
-  const at = bodyStartOf(buffer, start);
+  const at = endOfInteger(buffer, start + 1);
   return at < end ? buffer[at]! : REASON.success;
 }
 
 function hasTopic({ topicStart, topicEnd }: PublishView): boolean {
   return topicEnd > topicStart;
-}
-
-/** Returns the end of a valid fixed header. */
-function bodyStartOf(buffer: Buffer, start: number): number {
-  let at = start + 1;
-  while (buffer[at]! >= 0x80) at++;
-  return at + 1;
-}
-
-/** Returns the end of a packet with a valid fixed header. */
-function packetEndOf(buffer: Buffer, start: number): number {
-  const bodyStart = bodyStartOf(buffer, start);
-  let length = 0;
-  for (let at = bodyStart - 1; at > start; at--) length = (length << 7) | (buffer[at]! & 0x7f);
-  return bodyStart + length;
 }

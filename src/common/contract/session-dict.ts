@@ -54,11 +54,17 @@ export interface Ownership {
   connectedMs?: number;
   /** The user who claims the id. Without it, the claim is UNCHECKED. */
   owner?: Owner;
-  /** One of these two may be true in a release ({@link RELEASE}). */
-  defersWill?: boolean;
-  isRefused?: boolean;
+}
+
+export interface IdClaim extends Ownership {
   /** It may be true only in a claim without a will. */
   queuesQos0?: boolean;
+}
+
+/** At most one of the two flags is true ({@link RELEASE}). */
+export interface IdRelease extends Ownership {
+  defersWill?: boolean;
+  isRefused?: boolean;
 }
 
 export interface Eviction {
@@ -93,23 +99,20 @@ export const KICK = {
   HELD_FOR_DEAD_KEEP_WILL: 2,
 } as const;
 
-export function writeOwnership(
-  writer: ByteWriter,
-  {
-    tenant,
-    clientId,
-    connection,
-    connectedMs = 0,
-    owner = UNCHECKED,
-    defersWill,
-    isRefused,
-    queuesQos0,
-  }: Ownership,
-): void {
+export function writeOwnership(writer: ByteWriter, ownership: Ownership): void {
+  const { tenant, clientId, connection, connectedMs = 0, owner = UNCHECKED } = ownership;
   writer.text(tenant).text(clientId).u32(connection).u53(connectedMs).text(owner);
-  if (queuesQos0) writer.u8(1);
-  else if (defersWill) writer.u8(RELEASE.DEFERS_WILL);
-  else if (isRefused) writer.u8(RELEASE.REFUSED);
+}
+
+export function writeClaim(writer: ByteWriter, claim: IdClaim): void {
+  writeOwnership(writer, claim);
+  if (claim.queuesQos0) writer.u8(1);
+}
+
+export function writeRelease(writer: ByteWriter, release: IdRelease): void {
+  writeOwnership(writer, release);
+  if (release.defersWill) writer.u8(RELEASE.DEFERS_WILL);
+  else if (release.isRefused) writer.u8(RELEASE.REFUSED);
 }
 
 export function readOwnership(reader: ByteReader): Ownership & { connectedMs: number; owner: Owner } {

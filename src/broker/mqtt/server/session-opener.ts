@@ -23,7 +23,7 @@ import {
   type Owner,
   overriding,
 } from '../../../common/contract/owner.js';
-import type { Ownership } from '../../../common/contract/session-dict.js';
+import type { IdClaim, Ownership } from '../../../common/contract/session-dict.js';
 import { OPTION, type StoredSubscription } from '../../../common/contract/subscription.js';
 import { type StoredWill, writeStoredWill } from '../../../common/contract/will.js';
 import type { Identity } from '../../../common/plugin/plugin.js';
@@ -177,7 +177,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
     const { sessions } = this;
     this.state = 'claiming';
     this.ticket = sessions.io.workLimits.openings.begin();
-    const { ownership } = this;
+    const ownership: IdClaim = this.ownership;
     ownership.owner = this.ownsStoredSession ? overriding(this.owner) : this.owner;
     if (queuesQos0(this.handshake) && !this.packet.cleanStart && this.expirySeconds > 0)
       ownership.queuesQos0 = true;

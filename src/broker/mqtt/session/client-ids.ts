@@ -1,7 +1,12 @@
 import type { ByteReader, ByteWriter } from '../../../common/base/bytes.js';
 import { OP, STATUS, type Status } from '../../../common/contract/contract.js';
 import type { Owner } from '../../../common/contract/owner.js';
-import { type Ownership, writeOwnership } from '../../../common/contract/session-dict.js';
+import {
+  type IdClaim,
+  type IdRelease,
+  writeClaim,
+  writeRelease,
+} from '../../../common/contract/session-dict.js';
 import { type Caller, callback } from '../peers/caller.js';
 
 /** The connection of another user that has a client id. */
@@ -32,9 +37,9 @@ export interface Claimant {
 /** Ensures that each client id of a tenant has one connection at a time. */
 export interface ClientIds {
   /** Ends the older connections of the id, and grants the claim once they have released it. It ends none of another user. */
-  claim(ownership: Ownership, claimant: Claimant): void;
+  claim(ownership: IdClaim, claimant: Claimant): void;
   /** Must follow the outcome of each claim, when nothing of the connection's session is left on the shard. */
-  release(ownership: Ownership): void;
+  release(ownership: IdRelease): void;
 }
 
 /** Leaves the decision to the session directory in the main thread, which asks the other nodes of the cluster. */
@@ -47,19 +52,19 @@ export class ClusterIds implements ClientIds {
     this.main = main;
   }
 
-  claim(ownership: Ownership, claimant: Claimant): void {
+  claim(ownership: IdClaim, claimant: Claimant): void {
     const call = callback(
       (status, body) => claimant.onClaimed(readClaimOutcome(status, body)),
       () => claimant.onClaimLost(),
     );
     const writer = this.caller.begin(OP.DICT_CLAIM, call);
-    writeOwnership(writer, ownership);
+    writeClaim(writer, ownership);
     claimant.writeWill?.(writer);
     this.caller.send(this.main);
   }
 
-  release(ownership: Ownership): void {
-    writeOwnership(this.caller.begin(OP.DICT_RELEASE, null), ownership);
+  release(ownership: IdRelease): void {
+    writeRelease(this.caller.begin(OP.DICT_RELEASE, null), ownership);
     this.caller.send(this.main);
   }
 }

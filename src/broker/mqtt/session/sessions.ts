@@ -1,6 +1,6 @@
 import { ByteWriter } from '../../../common/base/bytes.js';
 import { LEAVING_SESSIONS, OWN_SESSIONS, SESSION_KIND, SESSIONS } from '../../../common/base/metrics.js';
-import type { Ownership } from '../../../common/contract/session-dict.js';
+import type { IdRelease } from '../../../common/contract/session-dict.js';
 import type { StoredClients } from '../../../common/contract/stored-clients.js';
 import { type HashKeys, hashBytes } from '../../../common/topic/hash.js';
 import { Owners } from '../auth/owners.js';
@@ -118,7 +118,7 @@ export class ShardSessions extends SessionIndex<Session> {
   }
 
   /** Releases a client id. Nothing of the connection's session may be left on the shard. */
-  releaseClientId(ownership: Ownership): void {
+  releaseClientId(ownership: IdRelease): void {
     this.clientIds.release(ownership);
     this.closing.end(ownership.connection);
   }

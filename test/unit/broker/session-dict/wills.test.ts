@@ -12,7 +12,13 @@ import { ByteReader, ByteWriter } from '../../../../src/common/base/bytes.js';
 import { DEFAULT_GRACE } from '../../../../src/common/base/reconnect-grace.js';
 import { TIMINGS } from '../../../../src/common/base/timings.js';
 import { OP, STATUS } from '../../../../src/common/contract/contract.js';
-import { KICK, STOP_GRACE_MS, writeOwnership } from '../../../../src/common/contract/session-dict.js';
+import {
+  KICK,
+  STOP_GRACE_MS,
+  writeClaim,
+  writeOwnership,
+  writeRelease,
+} from '../../../../src/common/contract/session-dict.js';
 
 const [SELF, OTHER, THIRD] = [1, 2, 3];
 /** This node has no clients, and therefore keeps no wills. */
@@ -111,7 +117,7 @@ class Node {
 
   release(clientId: string, connection: number, defersWill = false): void {
     this.frame(OP.DICT_RELEASE, 0, writer =>
-      writeOwnership(writer, { tenant: 't', clientId, connection, defersWill }),
+      writeRelease(writer, { tenant: 't', clientId, connection, defersWill }),
     );
   }
 
@@ -157,7 +163,7 @@ it('a claim for a session that queues QoS 0 waits longer for another node, and d
   node.silent.add(OTHER);
   for (const connection of connections)
     node.frame(OP.DICT_CLAIM, connection, writer =>
-      writeOwnership(writer, {
+      writeClaim(writer, {
         tenant: 't',
         clientId: `${connection}`,
         connection,

@@ -2,7 +2,7 @@ import { existsSync, readdirSync, renameSync, rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { ShoalError } from '../../common/base/errors.js';
 import { makeDirectoryDurably, syncDirectory, writeDurablySync } from '../../common/base/io/durable-file.js';
-import { isPresent } from '../../storage/kv/io/disk.js';
+import { isPresent } from '../../storage/kv/io/optional-files.js';
 
 /**
  * The extra stores of the default group (`threads.apply`) are numbered from 1. Each has a folder that is laid out

@@ -20,8 +20,8 @@ import type { QueuedEntry, SessionExport } from '../../storage/inbox/format/impo
 import { writeQueueExport, writeSessionExport } from '../../storage/inbox/format/import-commands.js';
 import { writeStep } from '../../storage/kv/coprocessor/import-progress.js';
 import { DataDir } from '../../storage/kv/io/data-dir.js';
-import { isPresent } from '../../storage/kv/io/disk.js';
 import { LmdbEngine } from '../../storage/kv/io/lmdb-engine.js';
+import { isPresent } from '../../storage/kv/io/optional-files.js';
 import { NO_RINGS } from '../../storage/kv/propose/write-barrier.js';
 import { StoreRanges } from '../../storage/store/store.js';
 import { readStopRecord } from '../node/stop/stop-file.js';

@@ -6,7 +6,7 @@ import { writeDurably } from '../../../common/base/io/durable-file.js';
 import { PRIVATE_FILE } from '../../../common/base/io/private-file.js';
 import type { Closable } from '../../../common/base/scope.js';
 import { crc32c } from '../../../storage/kv/engine/crc32c.js';
-import { readIfPresent, readIntactBlocks } from '../../../storage/kv/io/disk.js';
+import { readIfPresent, readIntactBlocks } from '../../../storage/kv/io/optional-files.js';
 import type { Journal, StoredRecord } from '../records.js';
 
 export const RECORDS_FILE = 'records.jsonl';

@@ -3,7 +3,8 @@ import { dirname, join } from 'node:path';
 import { type AdminPort, call } from '../../../admin/api/io/client.js';
 import { announcedUrl } from '../../../admin/api/io/token.js';
 import { ShoalError } from '../../../common/base/errors.js';
-import { diskOf, freeBytesOf, reserveBytesOf } from '../../../storage/kv/io/disk.js';
+import { diskOf, freeBytesOf } from '../../../storage/kv/io/disk.js';
+import { reserveBytesOf } from '../../../storage/kv/io/disk-reserve.js';
 import type { Room } from './backup-file.js';
 
 /** A backlog stops growing when the free space falls to 1.25 times the queues (inbox/backlog/capacity-grants.ts). */

@@ -1,7 +1,8 @@
 import type { Log } from '../../../common/base/env.js';
 import { everyTick } from '../../../common/base/io/every-tick.js';
 import type { Closable } from '../../../common/base/scope.js';
-import { diskOf, keepReserve, nameOfDisk } from '../../../storage/kv/io/disk.js';
+import { diskOf, nameOfDisk } from '../../../storage/kv/io/disk.js';
+import { keepReserve } from '../../../storage/kv/io/disk-reserve.js';
 
 const CHECK_MS = 1000;
 

@@ -7,7 +7,7 @@ import type { OnProgress } from '../../../common/base/progress.js';
 import type { SnapshotEngine } from '../../../storage/kv/engine/engine.js';
 import { MemoryEngine } from '../../../storage/kv/engine/memory-engine.js';
 import { discardCheckStamp, STAMPED_BYTES_MIN } from '../../../storage/kv/io/check-stamp.js';
-import { isPresent } from '../../../storage/kv/io/disk.js';
+import { isPresent } from '../../../storage/kv/io/optional-files.js';
 import { pageBytesFor } from '../../../storage/kv/io/page-size.js';
 import { randomU32 } from './store-control.js';
 

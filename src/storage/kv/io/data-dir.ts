@@ -8,15 +8,10 @@ import { makeDirectoryDurably, writeDurablySync } from '../../../common/base/io/
 import { writePrivate } from '../../../common/base/io/private-file.js';
 import { isOutOfSpace, isSystemError } from '../../../common/base/io/system-error.js';
 import type { Closable } from '../../../common/base/scope.js';
-import {
-  diskError,
-  diskOf,
-  isOnNetwork,
-  keepReserve,
-  nameOfDisk,
-  readIfPresent,
-  releaseReserve,
-} from './disk.js';
+import { diskOf, isOnNetwork, nameOfDisk } from './disk.js';
+import { diskError } from './disk-error.js';
+import { keepReserve, releaseReserve } from './disk-reserve.js';
+import { readIfPresent } from './optional-files.js';
 import { closeToOthers } from './permissions.js';
 
 /**
@@ -45,7 +40,7 @@ export const STOP_FILE = 'stop';
  * The file is created atomically as a hard link. A stale file is renamed and then verified, so two processes that start
  * together cannot both win.
  *
- * A full disk would prevent even the lock, so the directory keeps some space in reserve (disk.ts).
+ * A full disk would prevent even the lock, so the directory keeps some space in reserve (disk-reserve.ts).
  *
  * The constructor throws SHOAL_DATA_DIR_LOCKED, SHOAL_STORAGE_VERSION, or an error of `diskError`.
  */

@@ -4,7 +4,7 @@ import { ShoalError } from '../../../common/base/errors.js';
 import type { OnProgress } from '../../../common/base/progress.js';
 import { crc32c } from '../engine/crc32c.js';
 import { compareKeys } from '../keys.js';
-import { diskError } from './disk.js';
+import { diskError } from './disk-error.js';
 import {
   childOf,
   F_BIGDATA,

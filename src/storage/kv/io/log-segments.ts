@@ -7,8 +7,8 @@ import { copyOf, recordSpan } from '../keys.js';
 import type { Boundary } from '../kv.js';
 import { RECORD } from '../replicated/records.js';
 import type { DiskTimer } from './direct-writer.js';
-import { isPresent } from './disk.js';
 import type { Extent } from './format.js';
+import { isPresent } from './optional-files.js';
 import { logFileOf, RedoLog } from './redo-log.js';
 
 /** The keys of the queue journal and of the Raft logs, which are adjacent. Their values are appended and soon deleted. */

@@ -10,11 +10,11 @@ import { WriteBuffer } from '../engine/write-buffer.js';
 import { compareKeys } from '../keys.js';
 import type { DataFile } from './data-file.js';
 import { type DiskTimer, suitsDirectWrites } from './direct-writer.js';
-import { readIfPresent } from './disk.js';
 import { decodeFormat, type Extent, encodeFormat, FORMAT, type Format, KEY_FORMAT } from './format.js';
 import { type LogSource, replayLog } from './log-replay.js';
 import { LogReserve } from './log-reserve.js';
 import { LogSegments, SHORT_LIVED } from './log-segments.js';
+import { readIfPresent } from './optional-files.js';
 import { logFileOf, logFilesIn, RedoLog } from './redo-log.js';
 
 /** The size of each file of the log. */

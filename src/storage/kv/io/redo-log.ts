@@ -29,8 +29,9 @@ import {
   type RecordHead,
 } from '../engine/redo-record.js';
 import { DirectWriter, type DiskTimer, writeAll } from './direct-writer.js';
-import { diskError, isPresent } from './disk.js';
+import { diskError } from './disk-error.js';
 import type { Extent } from './format.js';
+import { isPresent } from './optional-files.js';
 
 /** A disk may tear a block of this size while it writes any part of it. */
 const BLOCK_BYTES = 4096;

@@ -10,12 +10,12 @@ import { decodePointer, FragmentJoiner, LOG_ID_BYTES, readLog } from '../engine/
 import { WriteBuffer } from '../engine/write-buffer.js';
 import { copyOf } from '../keys.js';
 import { DATA_FILE, DataFile } from './data-file.js';
-import { readIntactBlocks } from './disk.js';
 import { decodeFormat, encodeFormat, FORMAT_WITH_JOURNAL, KEY_FORMAT } from './format.js';
 import { checkLmdbFile, type Damage } from './lmdb-check.js';
 import { LmdbEngine } from './lmdb-engine.js';
 import { type LogSource, replayLog } from './log-replay.js';
 import { LogSegments, SHORT_LIVED } from './log-segments.js';
+import { readIntactBlocks } from './optional-files.js';
 import { logFilesIn } from './redo-log.js';
 
 /** A transaction is committed at this size, because its pages are in memory. */

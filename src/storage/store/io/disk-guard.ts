@@ -6,7 +6,7 @@ import { RetainReader } from '../../../common/contract/retain.js';
 import type { Mesh } from '../../../common/rings/mesh.js';
 import { JOURNAL_LIMITS } from '../../inbox/state/journal.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
-import { reserveBytesOf } from '../../kv/io/disk.js';
+import { reserveBytesOf } from '../../kv/io/disk-reserve.js';
 
 const CHECK_INTERVAL_MS = 1000;
 /**

@@ -2,14 +2,8 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
-import {
-  diskOf,
-  findDisk,
-  isOnNetwork,
-  keepReserve,
-  releaseReserve,
-  reserveBytesOf,
-} from '../../../../src/storage/kv/io/disk.js';
+import { diskOf, findDisk, isOnNetwork } from '../../../../src/storage/kv/io/disk.js';
+import { keepReserve, releaseReserve, reserveBytesOf } from '../../../../src/storage/kv/io/disk-reserve.js';
 import { lacksProc } from '../../../support/requirements.js';
 
 const MOUNTS = `22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw

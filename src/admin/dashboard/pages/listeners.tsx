@@ -8,7 +8,7 @@ import { type Column, Table } from '../widgets/table.js';
 type Listener = ResultOf<'GET /api/v1/stats'>['nodes'][number]['listeners'][number];
 type Details = NonNullable<Listener['details']>;
 
-/** A node of an older release gives no details. */
+/** A listener that a reload has just removed has no details. */
 function detail(
   title: string,
   cell: (details: Details) => VNode | string,

@@ -64,7 +64,7 @@ const UNUSED_SHARE_MIN = 0.75;
 /** Suggests a compaction for each node whose data files are large and mostly unused. */
 export function compactionFindings({ responses }: Reports<NodeState>): Finding[] {
   return responses.flatMap(({ name, value }) => {
-    const { bytes = 0, unusedBytes = 0 } = value.dataFiles ?? {};
+    const { bytes, unusedBytes } = value.dataFiles;
     if (unusedBytes < Math.max(UNUSED_BYTES_MIN, UNUSED_SHARE_MIN * bytes)) return [];
     return {
       severity: 'note',

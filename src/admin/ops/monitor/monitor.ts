@@ -32,8 +32,7 @@ export interface NodeState {
   readonly dropped: Readonly<Record<string, number>>;
   /** The counts of the last minute. A node of the previous release leaves them out. */
   readonly latencies?: LatencyCounts;
-  /** Nodes before release 0.5 leave this out. */
-  readonly dataFiles?: { readonly bytes: number; readonly unusedBytes: number };
+  readonly dataFiles: { readonly bytes: number; readonly unusedBytes: number };
   /** Says why a full disk would kill the node, if it would. */
   readonly fullDiskHazard?: Problem | undefined;
   readonly alarms: readonly Alarm[];

@@ -31,7 +31,7 @@ const listenerSchema = model('Listener', {
     anonymous: z.boolean(),
   })
     .optional()
-    .describe('Nodes of release 0.3 leave it out.'),
+    .describe('A listener that a reload has just removed has none.'),
 });
 
 const nodeSchema = model('NodeFigures', {

@@ -81,7 +81,7 @@ const rangeRow = model('Range', {
 });
 export type RangeRow = Data<typeof rangeRow>;
 
-/** The ranges are in key order. Older releases do not report holes. */
+/** The ranges are in key order. */
 export const rangesSchema = model('Ranges', { ranges: z.array(rangeRow), holes: holesSchema.optional() });
 export type RangesReport = Data<typeof rangesSchema>;
 

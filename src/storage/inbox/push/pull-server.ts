@@ -14,8 +14,6 @@ import type { Grant, Owner, PushDispatcher } from './dispatcher.js';
 
 /** The credit with which a gateway takes an attachment out of a pull. */
 export const RELEASE = 0xffff_ffff;
-/** A gateway of the previous release sets this bit in each credit. It has no meaning. */
-const UNUSED_BIT = 0x8000_0000;
 /** At most about this many bytes are pushed beyond those that the gateway has passed on. */
 export const WINDOW_BYTES = 1024 * 1024; // @tiny 256 4096
 /** Both ends of a pull send a message at least this often, so that a lost last message shows as a gap. */
@@ -167,11 +165,7 @@ export class PullServer {
   private grant(stream: Stream, attachment: number, cursor: number, credit: number): void {
     const { dispatcher } = this.context;
     const owner = dispatcher.ownerOf(attachment);
-    const grant = {
-      attachment,
-      cursor,
-      credit: credit & ~UNUSED_BIT,
-    };
+    const grant = { attachment, cursor, credit };
     if (credit === RELEASE) {
       stream.attachments.delete(attachment);
       if (owner?.peer === stream.peer) dispatcher.detach(attachment);

@@ -11,12 +11,7 @@ it('a compaction is suggested for data files that are large and mostly unused', 
     name,
     value: { dataFiles: { bytes: mib * 2 ** 20, unusedBytes: unusedMib * 2 ** 20 } },
   });
-  const responses = [
-    node('a', 577, 555),
-    node('b', 100, 99),
-    node('c', 2000, 555),
-    { name: 'old', value: {} },
-  ];
+  const responses = [node('a', 577, 555), node('b', 100, 99), node('c', 2000, 555)];
   expect(compactionFindings({ responses } as never)).toMatchObject([
     { node: 'a', remedy: expect.stringContaining('shoalmq storage compact') },
   ]);

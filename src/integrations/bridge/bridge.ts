@@ -17,7 +17,7 @@
  * | io/broker-test.ts | tests settings before they are stored |
  * | io/remote-stream.ts | the connection to the other broker: TCP, TLS or WebSocket |
  *
- * ops/bridges/feature.ts chooses the node and the thread that run a bridge, and config/bridges.ts declares its settings.
+ * ops/bridges/bridge-control.ts chooses the node and the thread that run a bridge, and config/bridges.ts declares its settings.
  *
  * **A bridge stores no messages.** It has a persistent session at each broker, and these are its queues. A message keeps
  * its packet id, and PUBACK, PUBREC, PUBREL and PUBCOMP are passed through, so the two brokers in effect shake hands

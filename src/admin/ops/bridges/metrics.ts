@@ -2,7 +2,7 @@ import { within } from '../../../common/base/io/timeout.js';
 import { BRIDGE_DROPS, type BridgeRow } from '../../../common/contract/bridges.js';
 import type { CollectedMetric, Values } from '../../control/metrics.js';
 import { metricFamilies } from '../metric-families.js';
-import type { BridgeControl } from './feature.js';
+import type { BridgeControl } from './bridge-control.js';
 
 const { family } = metricFamilies('shoalmq_bridge_');
 

@@ -6,7 +6,7 @@ import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { refuseBridge } from '../clients/node-topics.js';
 import { CHANGING, VIEWING } from '../route-kinds.js';
-import type { BridgeControl } from './feature.js';
+import type { BridgeControl } from './bridge-control.js';
 import { handOverStep } from './hand-over.js';
 
 const flow = z

@@ -1,7 +1,7 @@
 import type { CollectedMetric } from '../../control/metrics.js';
 import { metricFamilies } from '../metric-families.js';
 import { TIMERS } from '../storage/timers.js';
-import type { DeadLetterControl } from './feature.js';
+import type { LetterSources } from './commands.js';
 import { reportLetters, type SourceRow } from './report.js';
 
 const { family } = metricFamilies('shoalmq_dead_letters_');
@@ -9,8 +9,13 @@ const { family } = metricFamilies('shoalmq_dead_letters_');
 /** A scrape waits this long for the stores, and then leaves the series out. */
 const READ_MS_MAX = 2_000;
 
+interface MeasuredLetters extends Pick<LetterSources, 'access'> {
+  readonly runsSource: boolean;
+  readonly mayHaveLetters: boolean;
+}
+
 /** Returns the `shoalmq_dead_letters_*` metrics, with a series for each source that has dead letters. */
-export function deadLetterMetrics(letters: DeadLetterControl): CollectedMetric[] {
+export function deadLetterMetrics(letters: MeasuredLetters): CollectedMetric[] {
   const readRows = async () =>
     letters.runsSource && letters.mayHaveLetters
       ? ((await TIMERS.inTime(reportLetters(letters.access), READ_MS_MAX))?.items ?? [])

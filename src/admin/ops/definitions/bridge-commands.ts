@@ -36,7 +36,7 @@ import { bridgesFeature } from '../bridges/feature.js';
 import { allBridgeSessions, endBridgeSessions } from '../bridges/sessions.js';
 import { clientsFeature } from '../clients/feature.js';
 import { reportLetters } from '../dead-letters/report.js';
-import type { Definitions } from './feature.js';
+import type { Definitions } from './definitions.js';
 import { nodesWith, requireEnabled, requireSupport, servingNodes, settle } from './preconditions.js';
 import { type BridgeDefinition, describeBridge } from './report.js';
 import { endRestorePause, exceptFromRestorePause } from './restore-pause.js';

@@ -16,7 +16,7 @@ import { clean, list } from '../../control/finding.js';
 import { type Change, type Draft, eachAlone, type Key, type Setting } from '../../control/setting.js';
 import { listsWith } from '../access/rule-differences.js';
 import { failureText } from '../servers/words.js';
-import type { Definitions } from './feature.js';
+import type { Definitions } from './definitions.js';
 import {
   nodesWith,
   requireEnabled,

@@ -5,7 +5,7 @@ import { prefixOf, RecordsError } from '../../../broker/records/records.js';
 import { successorOf } from '../../../storage/kv/balance/cluster-view.js';
 import { clean, list } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
-import type { Definitions } from './feature.js';
+import type { Definitions } from './definitions.js';
 import { digestOf, type NodeState } from './node-state.js';
 
 export type States = Responses<NodeState>;

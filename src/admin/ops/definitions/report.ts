@@ -14,7 +14,7 @@ import { versionOf } from '../../../broker/records/versions.js';
 import { type Data, model, version } from '../../../common/base/data.js';
 import { clean, type Finding, list, note, wrong } from '../../control/finding.js';
 import type { SourceFailure } from '../servers/words.js';
-import type { Definitions } from './feature.js';
+import type { Definitions } from './definitions.js';
 import type { NodeState } from './node-state.js';
 import { nodesWith, type States } from './preconditions.js';
 import { withoutSecrets } from './secrets.js';

@@ -9,7 +9,7 @@ import { change, changedKeysOf, type Key, wish } from '../../control/setting.js'
 import { force, settingRoute } from '../../control/setting-route.js';
 import { bridgeSetting, bridgeValue, NO_SUCH_BRIDGE, pauseBridge, testBridge } from './bridge-commands.js';
 import { chainSetting, chainValue, tryChain } from './chain-commands.js';
-import type { Definitions } from './feature.js';
+import type { Definitions } from './definitions.js';
 import { allFields, fieldsSchema } from './fields.js';
 import { settle } from './preconditions.js';
 import {

@@ -14,8 +14,8 @@ import { route } from '../../control/route.js';
 import { checkText } from '../clients/checks.js';
 import { tenantIn } from '../clients/request-context.js';
 import { VIEWING } from '../route-kinds.js';
-import type { Devices } from './feature.js';
 import { FixedIds } from './fixed-ids.js';
+import type { Surveyed } from './survey.js';
 
 /** A ranking holds slices of all threads of all nodes, so only a few run at a time. */
 const RANKINGS_RUNNING_MAX = 2;
@@ -43,7 +43,7 @@ function mayBeChanging({ state, expected, connections }: Device): boolean {
   return connections.length === 1 && (expected ? expected.status !== 'on-time' : state !== 'connected');
 }
 
-export function deviceRoutes(devices: Pick<Devices, 'survey'>, context: Pick<FeatureContext, 'time'>) {
+export function deviceRoutes(devices: Surveyed, context: Pick<FeatureContext, 'time'>) {
   const dated = <Report extends { readonly recordedSinceMs: number }>(report: Report): Report => {
     const { dates } = context.time;
     return { ...dates.within(report), recordedSinceMs: dates.dateOf(report.recordedSinceMs) };
@@ -93,7 +93,7 @@ export function deviceRoutes(devices: Pick<Devices, 'survey'>, context: Pick<Fea
   ];
 }
 
-function forgettingRoutes(devices: Pick<Devices, 'survey'>, inTurn: InTurn) {
+function forgettingRoutes(devices: Surveyed, inTurn: InTurn) {
   const forgetting = { method: 'DELETE', role: 'administrator', scope: 'tenant' } as const;
   return [
     route({

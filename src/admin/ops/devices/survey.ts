@@ -276,3 +276,8 @@ function gapsOf(name: string, { nowMs, keepMs, gapUntilMs, evictedUntilMs }: Nod
   ];
   return gaps.filter(gap => gap !== false);
 }
+
+/** The devices of a cluster, as the routes see them. */
+export interface Surveyed {
+  survey(): Promise<Survey>;
+}

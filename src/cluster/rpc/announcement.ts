@@ -55,7 +55,7 @@ const codec = table<Announcement>({
     const announcement = {
       id: found.id() ?? '',
       address: found.address() ?? '',
-      groups: Array.from({ length: found.groupsLength() }, (_, at) => found.groups(at)),
+      groups: Array.from({ length: found.groupsLength() }, (_, at) => found.groups(at) ?? ''),
       attributes: Object.fromEntries(pairs),
       version: found.version() ?? '',
       draining: found.draining(),

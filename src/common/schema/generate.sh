@@ -12,12 +12,15 @@ flatc --ts -o "$out" "$here"/*.fbs
 rm -f "$out"/*_generated.ts
 for file in "$out"/*.ts; do
   # Unions come with functions that nobody calls and that need all tables; imports get their suffix; an enum
-  # becomes an object and numbers.
+  # becomes an object and numbers; a text is read only as a string, as CheckedBuffer does.
   sed -E \
     -e '/^export function union/,/^}/d' \
     -e 's/, union(List)?To[A-Za-z]+//g' \
     -e 's/<T extends flatbuffers.Table>//' \
     -e "s/^(import .* from '\.\/[^']*)';/\1.js';/" \
+    -e '/^[A-Za-z]+\(.*\):string(\|Uint8Array)?(\|null)?$/d' \
+    -e 's/,? ?optionalEncoding\?:any\):string\|Uint8Array/):string/' \
+    -e 's/, optionalEncoding\)/) as string/' \
     -e '/^export enum/,/^}/s/^([[:space:]]+[A-Za-z]+) = /\1: /' \
     -e '/^export enum/,/^}/s/^}/} as const;/' \
     -e 's/^export enum ([A-Za-z]+) \{/export type \1 = number;\nexport const \1 = {/' \

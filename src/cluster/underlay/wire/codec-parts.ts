@@ -79,7 +79,7 @@ export function addRecord(builder: MessageBuilder, record: HostRecord): number {
 export function readRecord(table: RecordTable): HostRecord {
   const count = table.agentsLength();
   const agents: string[] = [];
-  for (let at = 0; at < count; at++) agents.push(table.agents(at));
+  for (let at = 0; at < count; at++) agents.push(table.agents(at) ?? '');
   return {
     id: checkedHostId(table.id()),
     incarnation: checkedIncarnation(table.incarnation()),

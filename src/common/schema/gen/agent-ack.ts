@@ -11,11 +11,9 @@ export class AgentAck {
   return this;
 }
 
-agent():string|null
-agent(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-agent(optionalEncoding?:any):string|Uint8Array|null {
+agent():string|null {
   const offset = this.bb!.__offset(this.bb_pos, 4);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb_pos + offset) as string : null;
 }
 
 epoch():number {

@@ -11,11 +11,9 @@ export class AgentData {
   return this;
 }
 
-agent():string|null
-agent(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-agent(optionalEncoding?:any):string|Uint8Array|null {
+agent():string|null {
   const offset = this.bb!.__offset(this.bb_pos, 4);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb_pos + offset) as string : null;
 }
 
 target():number {
@@ -33,18 +31,14 @@ sequence():number {
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
 }
 
-from():string|null
-from(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-from(optionalEncoding?:any):string|Uint8Array|null {
+from():string|null {
   const offset = this.bb!.__offset(this.bb_pos, 14);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb_pos + offset) as string : null;
 }
 
-to():string|null
-to(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-to(optionalEncoding?:any):string|Uint8Array|null {
+to():string|null {
   const offset = this.bb!.__offset(this.bb_pos, 16);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb_pos + offset) as string : null;
 }
 
 bytes(index: number):number|null {

@@ -34,11 +34,9 @@ reply():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
-owner():string|null
-owner(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-owner(optionalEncoding?:any):string|Uint8Array|null {
+owner():string|null {
   const offset = this.bb!.__offset(this.bb_pos, 12);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb_pos + offset) as string : null;
 }
 
 static startConflict(builder:flatbuffers.Builder) {

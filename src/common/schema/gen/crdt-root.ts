@@ -11,11 +11,9 @@ export class CrdtRoot {
   return this;
 }
 
-map():string|null
-map(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-map(optionalEncoding?:any):string|Uint8Array|null {
+map():string|null {
   const offset = this.bb!.__offset(this.bb_pos, 4);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb_pos + offset) as string : null;
 }
 
 low():number {

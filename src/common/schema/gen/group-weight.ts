@@ -11,11 +11,9 @@ export class GroupWeight {
   return this;
 }
 
-group():string|null
-group(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-group(optionalEncoding?:any):string|Uint8Array|null {
+group():string|null {
   const offset = this.bb!.__offset(this.bb_pos, 4);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb_pos + offset) as string : null;
 }
 
 weight():number {

@@ -25,25 +25,19 @@ incarnation():number {
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
 
-name():string|null
-name(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-name(optionalEncoding?:any):string|Uint8Array|null {
+name():string|null {
   const offset = this.bb!.__offset(this.bb_pos, 8);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb_pos + offset) as string : null;
 }
 
-address():string|null
-address(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-address(optionalEncoding?:any):string|Uint8Array|null {
+address():string|null {
   const offset = this.bb!.__offset(this.bb_pos, 10);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb_pos + offset) as string : null;
 }
 
-version():string|null
-version(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-version(optionalEncoding?:any):string|Uint8Array|null {
+version():string|null {
   const offset = this.bb!.__offset(this.bb_pos, 12);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb_pos + offset) as string : null;
 }
 
 startedMs():number {
@@ -51,11 +45,9 @@ startedMs():number {
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
 }
 
-agents(index: number):string
-agents(index: number,optionalEncoding:flatbuffers.Encoding):string|Uint8Array
-agents(index: number,optionalEncoding?:any):string|Uint8Array|null {
+agents(index: number):string|null {
   const offset = this.bb!.__offset(this.bb_pos, 16);
-  return offset ? this.bb!.__string(this.bb!.__vector(this.bb_pos + offset) + index * 4, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb!.__vector(this.bb_pos + offset) + index * 4) as string : null;
 }
 
 agentsLength():number {

@@ -29,11 +29,9 @@ reply():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
-environment():string|null
-environment(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-environment(optionalEncoding?:any):string|Uint8Array|null {
+environment():string|null {
   const offset = this.bb!.__offset(this.bb_pos, 10);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb_pos + offset) as string : null;
 }
 
 static startJoin(builder:flatbuffers.Builder) {

@@ -15,11 +15,9 @@ static getRootAsPayload(bb:flatbuffers.ByteBuffer, obj?:Payload):Payload {
   return (obj || new Payload()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
 }
 
-channel():string|null
-channel(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-channel(optionalEncoding?:any):string|Uint8Array|null {
+channel():string|null {
   const offset = this.bb!.__offset(this.bb_pos, 4);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb_pos + offset) as string : null;
 }
 
 bytes(index: number):number|null {

@@ -21,11 +21,9 @@ target():number {
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
 }
 
-address():string|null
-address(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-address(optionalEncoding?:any):string|Uint8Array|null {
+address():string|null {
   const offset = this.bb!.__offset(this.bb_pos, 8);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb_pos + offset) as string : null;
 }
 
 nackAfterMs():number {

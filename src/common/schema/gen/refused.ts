@@ -11,11 +11,9 @@ export class Refused {
   return this;
 }
 
-why():string|null
-why(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-why(optionalEncoding?:any):string|Uint8Array|null {
+why():string|null {
   const offset = this.bb!.__offset(this.bb_pos, 4);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb_pos + offset) as string : null;
 }
 
 static startRefused(builder:flatbuffers.Builder) {

@@ -23,11 +23,9 @@ host():number {
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : 0.0;
 }
 
-name():string|null
-name(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-name(optionalEncoding?:any):string|Uint8Array|null {
+name():string|null {
   const offset = this.bb!.__offset(this.bb_pos, 6);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb_pos + offset) as string : null;
 }
 
 cores():number {
@@ -60,11 +58,9 @@ thread():number {
   return offset ? this.bb!.readUint8(this.bb_pos + offset) : 0;
 }
 
-zone():string|null
-zone(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-zone(optionalEncoding?:any):string|Uint8Array|null {
+zone():string|null {
   const offset = this.bb!.__offset(this.bb_pos, 20);
-  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+  return offset ? this.bb!.__string(this.bb_pos + offset) as string : null;
 }
 
 full():boolean {

@@ -34,7 +34,7 @@ import type { RangeSink, RangeSizes, Replica, ReplicaHost, ReplicaLimits } from 
 import { type Creation, type Destruction, ReplicaTable } from './replica-table.js';
 import { RunHistory } from './run-history.js';
 import { SNAPSHOT_LIMITS, SnapshotSender } from './snapshot.js';
-import { APPLY_BYTES_MAX, FULL_PAUSE_MS, type RaftStoreOptions, REPLICA_LIMITS } from './store-options.js';
+import { FULL_PAUSE_MS, type RaftStoreOptions, REPLICA_LIMITS } from './store-options.js';
 import type { TimeMark } from './time-mark.js';
 import { Turn } from './turn.js';
 import { mustFlush, mustWrite, type TurnBatch } from './turn-batch.js';
@@ -139,7 +139,7 @@ export class RaftStore implements ReplicaHost {
     this.reportsOutputsOf = options.reportsOutputsOf ?? (() => false);
     this.parts = { journal: options.journal, cache: options.cache, shared: options.shared };
     this.timing = { ...RAFT_TIMING, ...options.timing };
-    this.raftLimits = { ...RAFT_LIMITS, applyBytesMax: APPLY_BYTES_MAX, ...options.raftLimits };
+    this.raftLimits = { ...RAFT_LIMITS, ...options.raftLimits };
     this.limits = { ...REPLICA_LIMITS, ...options.limits };
     this.pacer = new CommitPacer(options.commitDelayMs ?? 0, env.clock);
     this.identity = openIdentity(engine, env.random);

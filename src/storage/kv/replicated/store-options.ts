@@ -42,7 +42,5 @@ export const REPLICA_LIMITS: ReplicaLimits = {
   proposalTimeoutMs: TIMINGS.refuseAfterMs,
 };
 
-/** One turn applies at most this many bytes per range, so that the thread returns to its event loop. */
-export const APPLY_BYTES_MAX = 1024 * 1024; // @tiny 256 4096
 /** After a transaction has run out of space, the store waits this long before it tries the next one. */
 export const FULL_PAUSE_MS = 1000;

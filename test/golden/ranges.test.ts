@@ -281,7 +281,12 @@ const NEIGHBOUR = {
 for (const [name, write] of Object.entries({
   'for a service': () => commands.serviceCommand(11, utf8('command')),
   'with its lowest open number': () => commands.serviceCommand(11, utf8('command'), 12),
-  'with a batch in order': () => commands.commandsInOrder(11, utf8('commands'), 12),
+  'with a batch in order': () =>
+    commands.commandsInOrder(
+      11,
+      12,
+      Buffer.concat([Buffer.alloc(commands.IN_ORDER_HEAD_BYTES), utf8('commands')]),
+    ),
   'to split': () => commands.splitCommand(11, 12, utf8('split key')),
   'to change the members': () => commands.configureCommand(21, 22, MEMBERS),
   'to prepare a merge': () => commands.mergeCommand(DESCRIPTOR, NEIGHBOUR)!,

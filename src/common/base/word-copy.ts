@@ -84,8 +84,12 @@ let slabUsed = 0;
 
 /** Returns `view`, or a copy if the view would keep alive a buffer of more than twice its size and a slab. */
 export function compacted<View extends Uint8Array>(view: View): View | Buffer {
+  return view.buffer.byteLength <= 2 * view.length + SLAB_BYTES ? view : compactCopy(view);
+}
+
+/** Returns a copy that keeps little other memory alive. */
+export function compactCopy(view: Uint8Array): Buffer {
   const { length } = view;
-  if (view.buffer.byteLength <= 2 * length + SLAB_BYTES) return view;
   const copy = length > SLAB_BYTES / 2 ? Buffer.allocUnsafeSlow(length) : takeFromSlab(length);
   copyAll(view, copy, 0);
   return copy;

@@ -1,6 +1,5 @@
 import type { LinkSet } from '../../cluster/links/links.js';
 import { ByteReader, ByteWriter } from '../../common/base/bytes.js';
-import { duplicate } from '../../common/base/word-copy.js';
 import { OP, type Op } from '../../common/contract/contract.js';
 import { forStoreLinks, HOST_PEER, type HostList } from '../../common/contract/hosts.js';
 import { beginStoreFrame, type Marks, readMarks, writeBarrierDone } from '../../common/contract/stores.js';
@@ -14,7 +13,7 @@ export interface StoreWireOptions {
   readonly linkIdOf: (store: number) => number;
   /** Sends a frame through the main threads, to a node whose store thread has no direct links. */
   readonly sendViaMain: StoreSender;
-  /** Receives a Raft frame from another store. The callee may keep the bytes. */
+  /** Receives a Raft frame from another store. The bytes are valid only during the call. */
   readonly onFrame: (frame: Uint8Array) => void;
   readonly writeBarrier: () => WriteBarrier;
   readonly storeProxy: () => StoreProxy;
@@ -110,7 +109,7 @@ export class StoreWire implements WriteBarrierWire {
     else if (op >= OP.INBOX_WILL && op <= OP.INBOX_DELAYED_DUE)
       this.options.onThreadCall(peer, op, callId, reader);
     else if (op === OP.REPLY) this.options.onReply(peer, bytes, start, end);
-    else if (op === OP.STORE_FRAME) this.options.onFrame(duplicate(reader.raw(reader.remaining)));
+    else if (op === OP.STORE_FRAME) this.options.onFrame(reader.raw(reader.remaining));
     else if (op === OP.STORE_BARRIER) this.options.writeBarrier().onRequest(peer, reader.u32());
     else if (op === OP.STORE_BARRIER_DONE) this.onBarrierResponse(peer, reader.u32(), readMarks(reader));
   }

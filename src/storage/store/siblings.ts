@@ -1,5 +1,4 @@
 import { ByteWriter } from '../../common/base/bytes.js';
-import { duplicate } from '../../common/base/word-copy.js';
 import { OP } from '../../common/contract/contract.js';
 import { beginStoreFrame } from '../../common/contract/stores.js';
 import type { Mesh } from '../../common/rings/mesh.js';
@@ -55,7 +54,7 @@ export class Siblings {
 /** The size of a frame header, which consists of the op code and the call id. */
 const HEAD_BYTES = 5;
 
-/** Returns a copy of the store's frame inside a STORE_FRAME. */
+/** Returns a view of the store's frame inside a STORE_FRAME. */
 export function frameIn(bytes: Uint8Array, start: number, end: number): Uint8Array {
-  return duplicate(bytes.subarray(start + HEAD_BYTES, end));
+  return bytes.subarray(start + HEAD_BYTES, end);
 }

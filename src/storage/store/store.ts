@@ -500,6 +500,7 @@ export class StoreRanges {
     this.options.engine.second?.();
     this.convert();
     this.journal.second();
+    this.raft.sweep();
     this.shareSlack();
     this.inbox.second();
     this.retain.tick();

@@ -1,6 +1,8 @@
 import { ByteReader, ByteWriter } from '../../../common/base/bytes.js';
+import { duplicate } from '../../../common/base/word-copy.js';
 import { copyOf } from '../keys.js';
 import type { Boundary } from '../kv.js';
+import type { EntryHolder } from '../replicated/entry-memory.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 
 /**
@@ -27,7 +29,7 @@ export const GATEWAY_MESSAGE = {
 } as const;
 export type GatewayKind = (typeof GATEWAY_MESSAGE)[keyof typeof GATEWAY_MESSAGE];
 
-/** Handles a message from the store `from`. The handler may keep the bytes. */
+/** Handles a message from the store `from`. The handler may keep the bytes, but those of PROPOSE lie in the store's `EntryMemory`. */
 export type GatewayHandler = (from: number, body: ByteReader) => void;
 
 interface Received {
@@ -41,7 +43,7 @@ interface Received {
  * be lost, repeated or overtaken. A store may also send to itself. Handlers run only in `deliver`, between
  * transactions.
  */
-export class GatewayWire {
+export class GatewayWire implements EntryHolder {
   private readonly store: RaftStore;
   private readonly handlers: GatewayHandler[] = [];
   private readonly writer = new ByteWriter(4096);
@@ -50,8 +52,15 @@ export class GatewayWire {
 
   constructor(store: RaftStore) {
     this.store = store;
-    store.onGatewayItem = (from, kind, body) =>
-      void this.received.push({ from, kind: kind as GatewayKind, body });
+    store.memory.holders.push(this);
+    store.onGatewayItem = (from, kind, lent) => {
+      const body = kind === GATEWAY_MESSAGE.PROPOSE ? store.memory.copyOf(lent) : duplicate(lent);
+      this.received.push({ from, kind: kind as GatewayKind, body });
+    };
+  }
+
+  listBuffers(used: Set<ArrayBufferLike>): void {
+    for (const { body } of this.received) used.add(body.buffer);
   }
 
   on(kind: GatewayKind, handler: GatewayHandler): void {

@@ -1,12 +1,13 @@
 import { assert } from '../../../common/base/assert.js';
 import { backoffMs } from '../../../common/base/backoff.js';
 import { BoundedWait } from '../../../common/base/bounded-wait.js';
-import { BUFFERS } from '../../../common/base/buffer-pool.js';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../../common/base/bytes.js';
 import type { MonotonicClock } from '../../../common/base/env.js';
 import { Fifo } from '../../../common/base/fifo.js';
 import { TIMINGS } from '../../../common/base/timings.js';
-import { IN_ORDER_HEAD_BYTES, OUTCOME, type Outcome, withHeadroom } from '../replicated/commands.js';
+import { copyOf } from '../keys.js';
+import { IN_ORDER_HEAD_BYTES, OUTCOME, type Outcome } from '../replicated/commands.js';
+import type { EntryHolder, EntryMemory } from '../replicated/entry-memory.js';
 import { SendWindow } from './send-window.js';
 
 /** One batch of commands, as it is proposed. */
@@ -16,7 +17,7 @@ export interface Entry {
   /** The queue has the outcomes of all lower sequence numbers. */
   readonly lowest: number;
   readonly commands: Uint8Array;
-  /** The same commands from `withHeadroom`. Only a first proposal has them, because a log entry never changes. */
+  /** The same commands behind the space for their header. Only a first proposal has them, because a log entry never changes. */
   readonly data?: Uint8Array | undefined;
 }
 
@@ -30,8 +31,8 @@ export interface ProposalTarget {
   readonly isCurrent: boolean;
   /** True while committed entries wait for a saturated disk. */
   readonly isThrottled?: boolean;
-  /** True if the range's only replica is in this store, and its log has dropped all entries that it has applied. */
-  readonly dropsAppliedEntries?: boolean;
+  /** The memory for the entries. The queue must be one of its holders. */
+  readonly memory: EntryMemory;
   /** Sends an entry. `ProposalQueue.outcome` may be called from within. */
   send(entry: Entry): void;
   /** Looks for another replica, because the queue makes no progress. */
@@ -73,8 +74,6 @@ class Batch<Call> {
   proposal: Buffer;
   /** The buffer in which `commands` lie, until the first proposal makes it the data of a log entry. */
   data: Buffer | undefined;
-  /** The pool's buffer that holds `data`. It is forgotten at a second proposal, because the first may then outlast the outcome. */
-  pooled: Buffer | undefined;
   readonly callers: number[];
   readonly callIds: readonly Call[];
   /** The monotonic time at which the batch's commands time out. */
@@ -95,11 +94,10 @@ class Batch<Call> {
     callers: number[],
     callIds: readonly Call[],
     dueMs: number,
-    isPooled = false,
+    memory: EntryMemory,
   ) {
     this.number = number;
-    this.pooled = isPooled ? BUFFERS.take(IN_ORDER_HEAD_BYTES + commands.length) : undefined;
-    this.data = withHeadroom(commands, this.pooled);
+    this.data = memory.copyOf(commands, IN_ORDER_HEAD_BYTES);
     this.commands = this.proposal = this.data.subarray(IN_ORDER_HEAD_BYTES);
     this.callers = callers;
     this.callIds = callIds;
@@ -168,7 +166,7 @@ const PROBE_MS = 2 * TIMINGS.raftHeartbeatMs;
  * The class is pure. Call `flush` at the end of each turn, before the store takes its turn, and `tick` several times a
  * second.
  */
-export class ProposalQueue<Call = number> {
+export class ProposalQueue<Call = number> implements EntryHolder {
   /** The id of the proposal session, which no other queue ever uses. */
   readonly session: number;
   private readonly target: ProposalTarget;
@@ -312,6 +310,11 @@ export class ProposalQueue<Call = number> {
     return this.heldBytes + this.gathered.length;
   }
 
+  listBuffers(used: Set<ArrayBufferLike>): void {
+    for (const { commands } of this.inFlight) used.add(commands.buffer);
+    for (let i = 0; i < this.waiting.length; i++) used.add(this.waiting.at(i)!.commands.buffer);
+  }
+
   /** Closes the current batch, which becomes one log entry. */
   cut(): void {
     const { gathered, callers, callIds } = this;
@@ -319,8 +322,9 @@ export class ProposalQueue<Call = number> {
     const nowMs = this.clock.monotonicMs();
     const dueMs = Math.min(this.dueMs, nowMs + TIMINGS.refuseAfterMs);
     if (this.heldBytes === 0) this.waitsSinceMs = nowMs;
-    const isPooled = this.target.dropsAppliedEntries === true;
-    this.waiting.push(new Batch(++this.lastNumber, gathered.view(), callers, callIds, dueMs, isPooled));
+    this.waiting.push(
+      new Batch(++this.lastNumber, gathered.view(), callers, callIds, dueMs, this.target.memory),
+    );
     this.heldBytes += gathered.length;
     this.callers = [];
     this.callIds = [];
@@ -353,7 +357,6 @@ export class ProposalQueue<Call = number> {
   private propose(batch: Batch<Call>): void {
     const { sequence, proposal: commands, data } = batch;
     batch.data = undefined;
-    if (data === undefined) batch.pooled = undefined;
     const { session, target, inFlight } = this;
     this.proposedRoute = target.route;
     if (this.reproposeAtMs === Number.POSITIVE_INFINITY)
@@ -406,7 +409,7 @@ export class ProposalQueue<Call = number> {
 
   private finish(output: ByteReader | undefined): void {
     const { owner, command } = this;
-    const { commands, callers, callIds, sentMs, inFlightBytes, pooled } = this.inFlight.shift()!;
+    const { commands, callers, callIds, sentMs, inFlightBytes } = this.inFlight.shift()!;
     const nowMs = this.clock.monotonicMs();
     this.heldBytes -= commands.length;
     this.inFlightBytes -= commands.length;
@@ -438,7 +441,6 @@ export class ProposalQueue<Call = number> {
     }
     assert(at === commands.length, 'a batch has one caller for each command');
     command.over(NO_BYTES);
-    if (pooled !== undefined && this.target.dropsAppliedEntries) BUFFERS.give(pooled);
   }
 
   private noteProgress(nowMs: number): void {
@@ -481,7 +483,7 @@ export class ProposalQueue<Call = number> {
       for (const [i, caller] of callers.entries()) {
         const command = reader.blob();
         if (i >= this.preludes && caller !== WITHDRAWN)
-          unapplied.push({ caller, callId: callIds[i]!, command });
+          unapplied.push({ caller, callId: callIds[i]!, command: copyOf(command) });
       }
     }
     return { unapplied, dueMs, waiters: this.waiters.take() };
@@ -575,7 +577,14 @@ export class ProposalQueue<Call = number> {
       return undefined;
     }
     if (kept.length === preludes) return undefined;
-    const rest = new Batch(batch.number, Buffer.concat(kept), keptCallers, keptCalls, batch.dueMs);
+    const rest = new Batch(
+      batch.number,
+      Buffer.concat(kept),
+      keptCallers,
+      keptCalls,
+      batch.dueMs,
+      this.target.memory,
+    );
     rest.isTimedOut = batch.isTimedOut;
     return rest;
   }

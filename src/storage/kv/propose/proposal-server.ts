@@ -79,10 +79,6 @@ export class ProposalServer {
     return this.store.replica(range)?.isThrottled === true;
   }
 
-  dropsAppliedEntries(range: number): boolean {
-    return this.store.replica(range)?.dropsAppliedEntries === true;
-  }
-
   private receive(from: number, body: ByteReader): void {
     const address = {
       epoch: body.u53(),

@@ -10,6 +10,7 @@ import type { RangeLocation } from '../client/range-cache.js';
 import { compareKeys, copyOf } from '../keys.js';
 import { type Boundary, type Coprocessor, intersection, onlyKey, overlap, wholeService } from '../kv.js';
 import type { Outcome } from '../replicated/commands.js';
+import type { EntryHolder } from '../replicated/entry-memory.js';
 import { randomU53 } from '../replicated/identity.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { Replica } from '../replicated/replica.js';
@@ -105,7 +106,7 @@ const HELD_BYTES_MAX = 64 * 1024 * 1024;
  *
  * The class is pure, and is driven like a `ProposalQueue`.
  */
-export class RangeProposer<C extends Coprocessor = Coprocessor> {
+export class RangeProposer<C extends Coprocessor = Coprocessor> implements EntryHolder {
   /** A random id that is new each time the store starts. */
   readonly incarnation: number;
   readonly directory: RangeDirectory;
@@ -144,6 +145,7 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
       remote?.wire,
     );
     this.rangeQueues = [this.queueFor(unknownRange(wholeService(service)))];
+    store.memory.holders.push(this);
   }
 
   // -- Ranges --------------------------------------------------------------------------------------------------
@@ -199,8 +201,8 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
   }
 
   private queueFor(location: RangeLocation): RangeQueue {
-    const { id, env } = this.store;
-    const target = new RangeTarget(location, id, this.directory, this.server);
+    const { env } = this.store;
+    const target = new RangeTarget(location, this.store, this.directory, this.server);
     const queue = new ProposalQueue<Call>(randomU53(env.random) || 1, target, this.queueOwner, env.clock);
     queue.prelude = this.prelude;
     this.bySession.set(queue.session, queue);
@@ -456,6 +458,10 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
       if (queue.isStalled) stalledBytes += queue.heldBytes;
     }
     this.isStalledFull = stalledBytes > HELD_BYTES_MAX / 2;
+  }
+
+  listBuffers(used: Set<ArrayBufferLike>): void {
+    for (const { queue } of this.rangeQueues) queue.listBuffers(used);
   }
 
   forget(caller: number): void {

@@ -1,6 +1,8 @@
 import type { RangeLocation } from '../client/range-cache.js';
 import { compareKeys } from '../keys.js';
 import { overlap } from '../kv.js';
+import type { EntryMemory } from '../replicated/entry-memory.js';
+import type { RaftStore } from '../replicated/raft-store.js';
 import type { Entry, ProposalTarget } from './proposal-queue.js';
 import type { Address, ProposalServer } from './proposal-server.js';
 import type { RangeDirectory } from './range-directory.js';
@@ -17,6 +19,7 @@ export class RangeTarget implements ProposalTarget {
   isCurrent = false;
   /** True if another key space has replaced the range, which was discarded without a write. */
   isDiscarded = false;
+  readonly memory: EntryMemory;
   private readonly self: number;
   private readonly directory: RangeDirectory;
   private readonly server: ProposalServer;
@@ -24,9 +27,10 @@ export class RangeTarget implements ProposalTarget {
   private address: Address | undefined;
   private store = 0;
 
-  constructor(origin: RangeLocation, self: number, directory: RangeDirectory, server: ProposalServer) {
+  constructor(origin: RangeLocation, store: RaftStore, directory: RangeDirectory, server: ProposalServer) {
     this.origin = origin;
-    this.self = self;
+    this.memory = store.memory;
+    this.self = store.id;
     this.directory = directory;
     this.server = server;
   }
@@ -63,10 +67,6 @@ export class RangeTarget implements ProposalTarget {
 
   get isThrottled(): boolean {
     return this.route !== '' && this.store === this.self && this.server.isThrottled(this.address!.range);
-  }
-
-  get dropsAppliedEntries(): boolean {
-    return this.isCurrent && this.store === this.self && this.server.dropsAppliedEntries(this.origin.range);
   }
 
   send(entry: Entry): void {

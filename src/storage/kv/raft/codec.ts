@@ -84,14 +84,21 @@ function writeEntries(writer: VarintWriter, entries: readonly Entry[], previousT
   }
 }
 
+type DataCopier = (data: Uint8Array) => Uint8Array;
+
 /**
  * Decodes an untrusted message. It returns undefined if the bytes are malformed or impossible, such as entries with a
- * later term than the message's. Entry data are views into `bytes`, so the caller must not reuse the buffer.
+ * later term than the message's. The data of each entry and proposal is what `keep` returns for its view into `bytes`.
  */
-export function decodeMessage(bytes: Uint8Array, start = 0, end = bytes.length): Message | undefined {
+export function decodeMessage(
+  bytes: Uint8Array,
+  start = 0,
+  end = bytes.length,
+  keep: DataCopier = data => data,
+): Message | undefined {
   const reader = new VarintReader(bytes, start, end);
   const kind = reader.byte();
-  const message = readBody(reader, kind, reader.number(), reader.number(), reader.number());
+  const message = readBody(reader, kind, reader.number(), reader.number(), reader.number(), keep);
   return reader.isDone ? message : undefined;
 }
 
@@ -101,6 +108,7 @@ function readBody(
   from: number,
   to: number,
   term: number,
+  keep: DataCopier,
 ): Message | undefined {
   switch (kind) {
     case MESSAGE.PRE_VOTE:
@@ -120,7 +128,7 @@ function readBody(
     case MESSAGE.VOTE_RESPONSE:
       return { kind, from, to, term, ...readGrant(reader) };
     case MESSAGE.APPEND:
-      return readAppend(reader, from, to, term);
+      return readAppend(reader, from, to, term, keep);
     case MESSAGE.APPEND_RESPONSE: {
       const match = reader.number();
       const rejected = reader.number();
@@ -141,7 +149,7 @@ function readBody(
     case MESSAGE.TIMEOUT_NOW:
       return { kind, from, to, term };
     case MESSAGE.PROPOSE:
-      return { kind, from, to, term, proposals: readProposals(reader) };
+      return { kind, from, to, term, proposals: readProposals(reader, keep) };
     case MESSAGE.READ:
       return { kind, from, to, term, context: reader.number(), lease: reader.flag() };
     case MESSAGE.READ_RESPONSE:
@@ -160,7 +168,7 @@ function readGrant(reader: VarintReader): Pick<VoteResponse, 'granted' | 'isRest
   return value === GRANTED_BY_RESTORED ? { granted: true, isRestored: true } : { granted: value === 1 };
 }
 
-function readAppend(reader: VarintReader, from: number, to: number, term: number): Message {
+function readAppend(reader: VarintReader, from: number, to: number, term: number, keep: DataCopier): Message {
   const previousIndex = reader.number();
   const previousTerm = reader.number();
   const commit = reader.number();
@@ -172,7 +180,7 @@ function readAppend(reader: VarintReader, from: number, to: number, term: number
     const kind = reader.byte() as EntryKind;
     const session = reader.number();
     const sequence = reader.number();
-    const data = reader.blob();
+    const data = keep(reader.blob());
     if (kind > ENTRY.EMPTY || (kind === ENTRY.CONFIGURATION && decodeConfiguration(data) === undefined))
       reader.broken = true;
     entries.push({ term: last, index: previousIndex + 1 + i, kind, session, sequence, data });
@@ -181,11 +189,11 @@ function readAppend(reader: VarintReader, from: number, to: number, term: number
   return { kind: MESSAGE.APPEND, from, to, term, previousIndex, previousTerm, commit, entries };
 }
 
-function readProposals(reader: VarintReader): Proposal[] {
+function readProposals(reader: VarintReader, keep: DataCopier): Proposal[] {
   const count = reader.count(PROPOSAL_BYTES_MIN);
   const proposals: Proposal[] = [];
   for (let i = 0; i < count && !reader.broken; i++)
-    proposals.push({ session: reader.number(), sequence: reader.number(), data: reader.blob() });
+    proposals.push({ session: reader.number(), sequence: reader.number(), data: keep(reader.blob()) });
   return proposals;
 }
 

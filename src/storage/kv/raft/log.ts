@@ -209,6 +209,10 @@ export class RaftLog {
     return bytes;
   }
 
+  listBuffers(used: Set<ArrayBufferLike>): void {
+    for (let at = this.head; at < this.tail.length; at++) used.add(this.tail[at]!.data.buffer);
+  }
+
   /** Replaces the whole log with a snapshot that is not stored yet. */
   restore({ index, term, configuration }: SnapshotMeta): void {
     assert(index > this.commitIndex, 'a snapshot goes forward');

@@ -384,6 +384,12 @@ export class Raft {
     this.trim();
   }
 
+  /** Adds the memory of the entries and proposals that the machine holds outside a `Ready`. */
+  listBuffers(used: Set<ArrayBufferLike>): void {
+    this.core.log.listBuffers(used);
+    for (const { data } of this.core.forwards) used.add(data.buffer);
+  }
+
   private trim(): void {
     const { core } = this;
     let keepAfter = core.log.lastIndex;

@@ -114,21 +114,8 @@ export function beginCommand(writer: ByteWriter, command: number, epoch: number)
 export const IN_ORDER_HEAD_BYTES = COMMAND_HEAD_BYTES + LOWEST_BYTES;
 const HEAD = new ByteWriter(IN_ORDER_HEAD_BYTES);
 
-/** Returns a copy of a batch of commands, behind the space for its header. It lies at the start of `memory`, if that is given. */
-export function withHeadroom(commands: Uint8Array, memory?: Buffer): Buffer {
-  const length = IN_ORDER_HEAD_BYTES + commands.length;
-  const data = memory?.subarray(0, length) ?? Buffer.allocUnsafe(length);
-  data.set(commands, IN_ORDER_HEAD_BYTES);
-  return data;
-}
-
-/** Encodes a proposal queue's batch of commands, in `data`. `behind` is as in {@link serviceCommand}. */
-export function commandsInOrder(
-  epoch: number,
-  commands: Uint8Array,
-  behind: number,
-  data: Uint8Array = withHeadroom(commands),
-): Uint8Array {
+/** Writes the header of a proposal queue's batch into the space before its commands. `behind` is as in {@link serviceCommand}. */
+export function commandsInOrder(epoch: number, behind: number, data: Uint8Array): Uint8Array {
   data.set(beginCommand(HEAD.reset(), COMMAND.SERVICE | HAS_LOWEST | IN_ORDER, epoch).u32(behind).bytes);
   return data;
 }

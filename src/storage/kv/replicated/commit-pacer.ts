@@ -60,6 +60,11 @@ export class CommitPacer {
     return this.dueMs !== Number.POSITIVE_INFINITY;
   }
 
+  /** True while proposals of other stores wait. */
+  get hasDeferred(): boolean {
+    return this.deferred.length > 0;
+  }
+
   /** True during a pause in which new requests need not wake the thread. */
   get isPeriodic(): boolean {
     return this.periodicLeft > 0 && this.isPausing;

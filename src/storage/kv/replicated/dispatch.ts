@@ -1,11 +1,13 @@
 import { VarintReader, VarintWriter } from '../../../common/base/varint.js';
+import { duplicate } from '../../../common/base/word-copy.js';
 import { contains, covers } from '../kv.js';
 import { decodeMessage } from '../raft/codec.js';
 import { NOBODY, type ReplicaId } from '../raft/configuration.js';
 import { MESSAGE, type Message } from '../raft/message.js';
-import { isCommand } from './commands.js';
+import { isCommand, isInOrder } from './commands.js';
 import type { CopyRoom } from './copy-room.js';
 import { type Descriptor, memberOf } from './descriptor.js';
+import type { EntryMemory } from './entry-memory.js';
 import { type Frames, ITEM, type ItemKind } from './frames.js';
 import { Install } from './install.js';
 import { peerStores } from './liveness.js';
@@ -41,6 +43,7 @@ function readInquiredRange(reader: VarintReader): InquiredRange {
 }
 
 export interface MessageDispatchHost {
+  readonly memory: EntryMemory;
   /** Schedules the replica for the next turn. */
   touched(replica: Replica): void;
   /** Destroys the replica in the next turn. `target` is the range that absorbed its range, or 0. */
@@ -87,7 +90,7 @@ export class MessageDispatch {
     this.host = host;
   }
 
-  /** Delivers the items of a frame whose header has already been read. */
+  /** Delivers the items of a frame whose header has already been read. Its bytes need only be valid during the call. */
   receive(from: number, reader: VarintReader): void {
     while (reader.remaining > 0) {
       const kind = reader.byte() as ItemKind;
@@ -101,14 +104,18 @@ export class MessageDispatch {
     }
   }
 
+  /** Only the coprocessors that get batches copy what they keep of a command. */
+  private readonly keep = (data: Uint8Array): Uint8Array =>
+    isInOrder(data) ? this.host.memory.copyOf(data) : duplicate(data);
+
   private deliver(from: number, kind: ItemKind, range: number, body: Uint8Array): void {
     if (kind === ITEM.RAFT) {
-      const message = decodeMessage(body);
+      const message = decodeMessage(body, 0, body.length, this.keep);
       if (message === undefined || !isWellFormed(message)) this.dropped++;
       else if (message.kind !== MESSAGE.PROPOSE) this.message(from, range, message);
       else this.host.defer(body.length, () => this.message(from, range, message));
     } else if (kind === ITEM.GONE) this.gone(range, body);
-    else if (kind === ITEM.CHUNK) this.chunk(from, range, body);
+    else if (kind === ITEM.CHUNK) this.chunk(from, range, duplicate(body));
     else if (kind === ITEM.CHUNK_RESPONSE) {
       const response = decodeChunkResponse(body);
       const replica = this.table.byRange.get(range);

@@ -1,7 +1,7 @@
 import { assert } from '../../../common/base/assert.js';
 import { ByteReader, ByteWriter } from '../../../common/base/bytes.js';
 import { Fifo } from '../../../common/base/fifo.js';
-import { compacted } from '../../../common/base/word-copy.js';
+import { compactCopy } from '../../../common/base/word-copy.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
 import { copyOf, ordered53, RECORD_REST_AT, readOrdered53, recordKey } from '../keys.js';
 import { type Boundary, entriesIn } from '../kv.js';
@@ -37,6 +37,9 @@ export const LOG_LIMITS: LogLimits = {
   batchEntriesMax: 512, // @tiny 1 4
   headersMax: 32_768, // @tiny 4 64
 };
+
+/** An entry of this size is worth a buffer of its own. */
+export const LARGE_ENTRY_BYTES = 4096; // @tiny 64 256
 
 /** The header of one record, or of several adjacent ones that are no larger together than one may be. */
 interface StoredBatch {
@@ -483,12 +486,15 @@ export class RangeLog implements StoredLog {
   private remember(entry: Entry): void {
     if (entry.kind === ENTRY.CONFIGURATION)
       this.changes.push({ index: entry.index, configuration: configurationOf(entry.data) });
-    // A follower's entry lies in a frame that it shares with those of other ranges. The tail has room
-    // for only a few large ones, which are not worth a copy.
-    const data = entry.data.length > this.limits.tailBytesMax / 4 ? entry.data : compacted(entry.data);
-    this.tail.push(data === entry.data ? entry : { ...entry, data });
+    this.tail.push(
+      entry.data.length < LARGE_ENTRY_BYTES ? { ...entry, data: compactCopy(entry.data) } : entry,
+    );
     this.tailBytes += entryBytes(entry);
     while (this.tailBytes > this.limits.tailBytesMax) this.tailBytes -= entryBytes(this.tail.shift()!);
+  }
+
+  listBuffers(used: Set<ArrayBufferLike>): void {
+    for (let at = 0; at < this.tail.length; at++) used.add(this.tail.at(at)!.data.buffer);
   }
 
   private dropTail(): void {

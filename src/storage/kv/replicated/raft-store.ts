@@ -24,6 +24,7 @@ import { CommitPacer } from './commit-pacer.js';
 import { placedBytesOf, roomFor } from './copy-room.js';
 import { type Descriptor, randomId } from './descriptor.js';
 import { MessageDispatch } from './dispatch.js';
+import { EntryMemory } from './entry-memory.js';
 import { Frames, ITEM, readFrameHead } from './frames.js';
 import { openIdentity, randomU53, type StoreIdentity } from './identity.js';
 import { recoverAlone, transferTo } from './leadership.js';
@@ -59,6 +60,7 @@ import { mustFlush, mustWrite, type TurnBatch } from './turn-batch.js';
  *   log.ts, log-records.ts        a range's log and hard state
  *   state.ts, proposal-dedup.ts   the state that applied entries produce
  *   replica.ts, pending.ts        one replica: Raft machine, log and state
+ *   entry-memory.ts               the buffers of entries, and when they are reused
  *   replica-table.ts              creation and destruction of replicas
  *   transitions.ts                how splits, merges and membership changes are applied
  *   reconfigurer.ts               the leader's steps that complete merges and membership changes
@@ -89,6 +91,7 @@ export class RaftStore implements ReplicaHost {
   readonly parts: StoreParts;
   readonly identity: StoreIdentity;
   readonly pacer: CommitPacer;
+  readonly memory = new EntryMemory();
   readonly applied = { entries: 0, commands: 0, ms: 0 };
   readonly reportsOutputsOf: (range: Descriptor) => boolean;
   readonly nowMs: () => number;
@@ -126,7 +129,7 @@ export class RaftStore implements ReplicaHost {
   isClosing = false;
   /** The store's manager replaces this function, because it has the statuses of all stores. */
   sizesOf: (range: number) => RangeSizes = () => ({ bytes: 0, ownBytes: 0 });
-  /** Receives the GATEWAY items of other stores, and may keep their bytes. */
+  /** Receives the GATEWAY items of other stores. Their bytes are valid only during the call. */
   onGatewayItem: ((from: number, kind: number, body: Uint8Array) => void) | undefined;
 
   /** Opens the stored replicas. It throws SHOAL_STORAGE_VERSION, and passes on the engine's errors. */
@@ -155,6 +158,7 @@ export class RaftStore implements ReplicaHost {
     const snapshotLimits = { ...SNAPSHOT_LIMITS, ...options.snapshots };
     this.sender = new SnapshotSender(engine, env, this.frames, snapshotLimits, this.parts);
     this.messageDispatch = new MessageDispatch(this.id, this.table, this.frames, this.sender, {
+      memory: this.memory,
       touched: replica => this.touch(replica),
       destroy: (replica, target) => this.toDestroy.push({ replica, target }),
       wasRestored: () => this.history.wasRestored,
@@ -391,7 +395,7 @@ export class RaftStore implements ReplicaHost {
 
   // -- Frames and ticks ----------------------------------------------------------------------------------------
 
-  /** Processes a frame from a store that the transport has authenticated. The caller must not reuse the bytes. */
+  /** Processes a frame from a store that the transport has authenticated. The bytes need only be valid during the call. */
   step(from: number, bytes: Uint8Array): void {
     const reader = new VarintReader(bytes);
     const head = readFrameHead(reader);
@@ -626,6 +630,13 @@ export class RaftStore implements ReplicaHost {
     this.settleTable();
     this.current.outcomes.deliver(this.sink);
     this.frames.flush();
+    if (this.memory.isSweepDue) this.sweep();
+  }
+
+  /** Releases the memory of the entries that nothing holds. Call it once a second, so that an idle store keeps none. */
+  sweep(): void {
+    // No holder lists the entries of a running turn, or the proposals that wait for the end of a pause.
+    if (this.batch === undefined && !this.pacer.hasDeferred) this.memory.sweep(this.replicas);
   }
 
   /** A notice precedes the first chunk, so that the receiver knows how much room the copy needs. */

@@ -8,8 +8,17 @@ import { entryBytes } from '../raft/log.js';
 import { Raft } from '../raft/raft.js';
 import type { Entry, HardState, Ready, Refusal, RefusalReason } from '../raft/ready.js';
 import type { RaftLimits, RaftTiming } from '../raft/settings.js';
-import { commandsInOrder, isInOrder, OUTCOME, type Outcome, serviceCommand, targetOf } from './commands.js';
+import {
+  commandsInOrder,
+  IN_ORDER_HEAD_BYTES,
+  isInOrder,
+  OUTCOME,
+  type Outcome,
+  serviceCommand,
+  targetOf,
+} from './commands.js';
 import { type Descriptor, memberOf, writeDescriptor } from './descriptor.js';
+import type { EntryHolder, EntryMemory } from './entry-memory.js';
 import { Install } from './install.js';
 import { LagMeter } from './lag.js';
 import type { LogLimits, RangeLog } from './log.js';
@@ -58,6 +67,7 @@ export interface ReplicaHost {
   readonly sink: RangeSink;
   readonly table: ReplicaTable;
   readonly parts: StoreParts;
+  readonly memory: EntryMemory;
   /** The totals of what all replicas have applied since the store opened. */
   readonly applied: { entries: number; commands: number; ms: number };
   /** The ranges whose replicas have not caught up since a restore. */
@@ -86,7 +96,7 @@ export interface ReplicaHost {
  * A read runs once all entries that were committed at the time of the request have been applied. The reader then checks
  * the epoch. Any split or merge that has taken effect elsewhere was committed earlier, so the check detects it.
  */
-export class Replica {
+export class Replica implements EntryHolder {
   readonly rangeId: number;
   readonly id: ReplicaId;
   readonly raft: Raft;
@@ -188,9 +198,9 @@ export class Replica {
     lowest: number,
     epoch: number,
     commands: Uint8Array,
-    data?: Uint8Array,
+    data: Uint8Array = this.host.memory.copyOf(commands, IN_ORDER_HEAD_BYTES),
   ): void {
-    this.proposeCommand(session, sequence, commandsInOrder(epoch, commands, sequence - lowest, data));
+    this.proposeCommand(session, sequence, commandsInOrder(epoch, sequence - lowest, data));
   }
 
   proposeCommand(session: number, sequence: number, data: Uint8Array): void {
@@ -434,9 +444,10 @@ export class Replica {
     else if (raft.lastIndex >= log.applied) log.compact(compactableTo);
   }
 
-  /** True if nothing will read an applied entry again, so that its proposer may reuse the memory. */
-  get dropsAppliedEntries(): boolean {
-    return this.isAlone() && this.log.snapshot.index >= this.appliedTo;
+  listBuffers(used: Set<ArrayBufferLike>): void {
+    this.raft.listBuffers(used);
+    this.log.listBuffers(used);
+    for (const { data } of this.queue) used.add(data.buffer);
   }
 
   private isAlone(): boolean {

@@ -138,7 +138,7 @@ export class KvThread implements Closable {
     if (host === undefined) return;
     switch (op) {
       case OP.KV_FRAME:
-        return host.frame(rest(reader));
+        return host.frame(reader.raw(reader.remaining));
       case OP.KV_CALL:
         return this.callerOf(readCaller(reader), host).handler.message(rest(reader));
       case OP.KV_CALL_EVENT:

@@ -166,6 +166,7 @@ export class LedgerWriter implements ProposalQueueOwner {
     this.#clock = clock;
     const find = () => [...store.replicas].find(({ descriptor }) => descriptor?.service === LEDGER);
     this.queue = new ProposalQueue(randomU53(random) || 1, localTarget(store, find), this, clock);
+    store.memory.holders.push(this.queue);
     this.queue.prelude = new ByteWriter(16).u8(COMMAND.QUEUE).u53(this.queue.session).copy();
   }
 

@@ -11,6 +11,7 @@ import { OUTCOME } from '../../../../src/storage/kv/replicated/commands.js';
 import { RaftStore } from '../../../../src/storage/kv/replicated/raft-store.js';
 import { RANGE_VERSION } from '../../../../src/storage/kv/replicated/records.js';
 import type { RangeSink, Replica } from '../../../../src/storage/kv/replicated/replica.js';
+import { lend } from '../../unit/storage/kv/lend.js';
 import { OPERATION } from '../linearizability.js';
 import type { Process, SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';
@@ -253,7 +254,7 @@ export class RangeStoreNode implements Process {
 
   receive(payload: unknown): void {
     const parcel = payload as Parcel;
-    if (parcel.kind === 'frame') this.store.step(parcel.from, parcel.bytes);
+    if (parcel.kind === 'frame') lend(parcel.bytes, bytes => this.store.step(parcel.from, bytes));
     else if (parcel.kind === 'gossip') this.gossip.hear(parcel.entries);
     else if (parcel.kind === 'attempt' && !parcel.hasCome) {
       parcel.hasCome = true;

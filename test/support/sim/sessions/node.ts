@@ -12,6 +12,7 @@ import { NO_RINGS } from '../../../../src/storage/kv/propose/write-barrier.js';
 import { RANGE_VERSION } from '../../../../src/storage/kv/replicated/records.js';
 import type { Replica } from '../../../../src/storage/kv/replicated/replica.js';
 import { StoreRanges } from '../../../../src/storage/store/store.js';
+import { lend } from '../../unit/storage/kv/lend.js';
 import type { Process, SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';
 import { Gossip, type GossipEntry } from '../ranges/gossip.js';
@@ -236,7 +237,7 @@ export class StoreNode implements Process {
 
   #take(parcel: Parcel): void {
     const { writeBarrier, raft } = this.ranges;
-    if (parcel.kind === 'frame') raft.step(parcel.from, parcel.bytes);
+    if (parcel.kind === 'frame') lend(parcel.bytes, bytes => raft.step(parcel.from, bytes));
     else if (parcel.kind === 'gossip') this.gossip.hear(parcel.entries);
     else if (parcel.kind === 'fence') writeBarrier.onRequest(parcel.from, parcel.round);
     else if (parcel.kind === 'fenced') writeBarrier.onResponse(parcel.from, parcel.round, parcel.marks);

@@ -8,6 +8,7 @@ import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../../../../src/storage/kv/
 import type { Replica } from '../../../../../src/storage/kv/replicated/replica.js';
 import { stateSpans } from '../../../../../src/storage/kv/replicated/spans.js';
 import { FullEngine } from './full-engine.js';
+import { lend } from './lend.js';
 import { serveOldFormats } from './old-formats.js';
 import { type HarnessOptions, StoreHarness, TICK_MS } from './store-harness.js';
 
@@ -77,7 +78,7 @@ export class StoreCluster {
         const to = this.stores.findIndex(({ ranges }) => ranges.raft.id === id);
         const own = this.stores[from]?.ranges.raft.id;
         if (to >= 0 && own !== undefined && this.passes(from, to, frame))
-          send(to, () => this.stores[to]!.ranges.raft.step(own, frame));
+          send(to, () => lend(frame, bytes => this.stores[to]!.ranges.raft.step(own, bytes)));
       },
       writeBarrierWire: {
         peers: () => [...this.stores.keys()].filter(to => to !== from).map(to => to + 1),

@@ -407,6 +407,7 @@ describe('a QoS 2 message for several ranges', () => {
     const { queue } = store.ranges.inbox.proposer.rangeQueues[1];
     const part = queue.waiting.shift();
     queue.heldBytes -= part.commands.length;
+    store.ranges.raft.memory.holders.push({ listBuffers: used => used.add(part.commands.buffer) });
     resume();
     send(store, 'x', { ...bob(store), spans: [LOWER] });
     store.pass(3000);

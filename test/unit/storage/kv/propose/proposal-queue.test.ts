@@ -2,6 +2,7 @@ import { describe, expect, it, vi } from 'vitest';
 import { BUFFERS } from '../../../../../src/common/base/buffer-pool.js';
 import { ProposalQueue } from '../../../../../src/storage/kv/propose/proposal-queue.js';
 import { OUTCOME } from '../../../../../src/storage/kv/replicated/commands.js';
+import { EntryMemory } from '../../../../../src/storage/kv/replicated/entry-memory.js';
 import { cases, SEED } from '../../../../support/seed.js';
 import { localTarget } from '../../../../support/unit/storage/kv/propose/local-target.js';
 import { Cluster, put } from '../../../../support/unit/storage/kv/replicated/cluster.js';
@@ -39,6 +40,7 @@ class Caller {
       cluster.env.clock,
     );
     queues.push(this.queue);
+    store.memory.holders.push(this.queue);
   }
 
   /** Submits `count` commands in one turn. */
@@ -88,53 +90,55 @@ function logOf(cluster, index = 0) {
 }
 
 describe('the memory of an applied entry', () => {
-  it.each([
-    [1, true],
-    [3, false],
-  ])('is reused in a range with %i replicas: %s', (stores, isReused) => {
+  it.each([1, 3])('is reused in a range with %i replicas', stores => {
     const cluster = begin(stores);
     const caller = new Caller(cluster, 0, 1);
     run(cluster, 5000);
     BUFFERS.clear();
-    for (let round = 0; round < 3; round++) {
+    const take = vi.spyOn(BUFFERS, 'take');
+    for (let round = 0; round < 30; round++) {
       caller.add();
-      run(cluster, 500);
+      run(cluster, 50);
     }
-    expect(logOf(cluster, stores - 1)).toEqual(['s1:1', 's1:2', 's1:3']);
-    expect(BUFFERS.spareBytes).toBe(isReused ? 256 : 0);
+    expect(logOf(cluster, stores - 1)).toEqual(Array.from({ length: 30 }, (_, at) => `s1:${at + 1}`));
+    const buffers = take.mock.results.map(({ value }) => value);
+    take.mockRestore();
+    expect(buffers.length).toBeGreaterThanOrEqual(30 * stores);
+    expect(new Set(buffers).size).toBeLessThan(buffers.length / 4);
   });
 
-  it.each(['it is proposed again', 'its range gets another replica'])('stays intact if %s', event => {
-    const send = vi.fn();
-    const target = {
-      route: 'a',
-      gathers: false,
-      isCurrent: true,
-      dropsAppliedEntries: true,
-      send,
-      probe() {},
-    };
-    const queue = new ProposalQueue(
-      1,
-      target,
-      { applied() {}, timedOut: () => false },
-      { monotonicMs: () => 0 },
-    );
+  it('stays intact until its queue has the outcome', () => {
+    const [send, memory] = [vi.fn(), new EntryMemory()];
+    const target = { route: 'a', gathers: false, isCurrent: true, memory, send, probe() {} };
+    const owner = { applied() {}, timedOut: () => false };
+    const queue = new ProposalQueue(1, target, owner, { monotonicMs: () => 0 });
+    memory.holders.push(queue);
     queue.begin(1, 1).text('command');
     queue.end();
+    const isIntact = () => {
+      memory.sweep([]);
+      return send.mock.lastCall[0].commands.includes('command');
+    };
+    queue.cut();
+    memory.sweep([]);
     queue.flush();
-    if (event === 'it is proposed again') target.route = 'b';
-    else target.dropsAppliedEntries = false;
-    queue.changed();
+    expect(isIntact()).toBe(true);
     queue.outcome(1, OUTCOME.DONE_BEFORE, Buffer.of(), 0, 0);
-    expect([queue.isEmpty, send.mock.calls[0][0].data.includes('command')]).toEqual([true, true]);
+    expect(isIntact()).toBe(false);
   });
 });
 
 describe('a proposal queue', () => {
   it.each(['before', 'after'])('makes a reader from %s a time-out wait for the resent command', when => {
     let nowMs = 0;
-    const target = { route: '', gathers: false, isCurrent: true, send() {}, probe() {} };
+    const target = {
+      route: '',
+      gathers: false,
+      isCurrent: true,
+      memory: new EntryMemory(),
+      send() {},
+      probe() {},
+    };
     const owner = { applied() {}, timedOut: () => false };
     const queue = new ProposalQueue(1, target, owner, { monotonicMs: () => nowMs });
     const read = vi.fn();
@@ -163,6 +167,7 @@ describe('a proposal queue', () => {
       route: 'a',
       gathers: false,
       isCurrent: true,
+      memory: new EntryMemory(),
       isThrottled: true,
       send: vi.fn(),
       probe: vi.fn(),
@@ -345,6 +350,7 @@ it('a backlog times out only when its range stops working', () => {
     route: 'leader',
     gathers: false,
     isCurrent: true,
+    memory: new EntryMemory(),
     send: () => undefined,
     probe: () => undefined,
   };
@@ -374,7 +380,14 @@ describe('a proposal queue with a slow range', () => {
     let nowMs = 0;
     const sent: number[] = [];
     const send = ({ sequence }: { sequence: number }) => void sent.push(sequence);
-    const target = { route: 'a', gathers: false, isCurrent: true, send, probe() {} };
+    const target = {
+      route: 'a',
+      gathers: false,
+      isCurrent: true,
+      memory: new EntryMemory(),
+      send,
+      probe() {},
+    };
     const queue = new ProposalQueue(
       1,
       target,
@@ -448,4 +461,20 @@ describe('a proposal queue with a slow range', () => {
     range.wait(0);
     expect(range.sent).toEqual([1, 2, 3]);
   });
+});
+
+it('a follower keeps the memory of its newest entries, which it may have to pass on as a leader', () => {
+  const cluster = begin();
+  const leader = cluster.hosts.indexOf(cluster.leaderOf(RANGE));
+  const lagging = (leader + 1) % 3;
+  const { queue } = new Caller(cluster, leader, 1);
+  cluster.cut(lagging);
+  queue.begin(1, 1).raw(put('log', 'x'.repeat(5000)));
+  queue.end();
+  run(cluster, 500);
+  for (const { store } of cluster.hosts) store.sweep();
+  cluster.cuts.clear();
+  cluster.cut(leader);
+  run(cluster, 5000);
+  expect(logOf(cluster, lagging)).toEqual(['x'.repeat(5000)]);
 });

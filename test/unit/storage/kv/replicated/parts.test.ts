@@ -10,6 +10,7 @@ import {
   beginCommand,
   COMMAND,
   commandsInOrder,
+  IN_ORDER_HEAD_BYTES,
   isCommand,
   readCommandHead,
   serviceCommand,
@@ -252,7 +253,7 @@ describe('a command', () => {
       [serviceCommand(9, body, 7), 993],
       [serviceCommand(9, body, 2000), 0],
       [serviceCommand(9, body, 2 ** 32), 0],
-      [commandsInOrder(9, body, 7), 993, true],
+      [commandsInOrder(9, 7, Buffer.concat([Buffer.alloc(IN_ORDER_HEAD_BYTES), body])), 993, true],
     ] as const) {
       const reader = new ByteReader(data);
       readCommandHead(reader, 1000, head);

@@ -13,9 +13,7 @@ export function localTarget(store: RaftStore, find: () => Replica | undefined): 
       if (replica?.state === undefined || replica.raft.leader === NOBODY) return '';
       return `${replica.raft.leader} ${replica.raft.term}`;
     },
-    get dropsAppliedEntries() {
-      return find()?.dropsAppliedEntries === true;
-    },
+    memory: store.memory,
     send({ session, sequence, lowest, commands, data }) {
       const replica = find()!;
       replica.proposeInOrder(session, sequence, lowest, replica.descriptor!.epoch, commands, data);

@@ -11,6 +11,7 @@ import { ITEM, readFrameHead } from '../../../../../../src/storage/kv/replicated
 import { RaftStore } from '../../../../../../src/storage/kv/replicated/raft-store.js';
 import { RANGE_VERSION_MIN } from '../../../../../../src/storage/kv/replicated/records.js';
 import type { RaftStoreOptions } from '../../../../../../src/storage/kv/replicated/store-options.js';
+import { lend } from '../lend.js';
 
 export const SERVICE = 0x72;
 export const QUIET_LOG = {
@@ -239,7 +240,7 @@ export class Cluster {
       const next = this.queue.shift();
       if (next === undefined) return;
       const { store } = this.hosts[next.from]!;
-      this.hosts[next.to]?.store.step(store.id, next.frame);
+      lend(next.frame, bytes => this.hosts[next.to]?.store.step(store.id, bytes));
     }
     throw new Error('the stores do not come to rest');
   }

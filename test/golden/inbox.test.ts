@@ -1346,3 +1346,15 @@ world.step('a full queue keeps the time of its first drop, and tells it to its c
   attach('viewer');
   gateway.call(OP.INBOX_UNSUBSCRIBE, writer => writeRepair(writer, of('viewer'), REPAIR.RUNNING));
 });
+
+world.step(
+  'the journal refers to the messages of a large entry',
+  () => {
+    startAnew(0x41, 17);
+    join('reader', 'kept');
+    world.forget();
+    insert(message('kept', 'x'.repeat(4096)));
+  },
+  (label, key) =>
+    label === 'stored' && [RECORD.JOURNAL, RECORD.KEPT_ENTRY].some(kind => kind === recordKindOf(key)),
+);

@@ -9,7 +9,7 @@ import { progressBytes, readProgress } from '../../src/storage/inbox/format/prog
 import { writeGrant } from '../../src/storage/inbox/format/queue-commands.js';
 import { ATTACH } from '../../src/storage/inbox/format/session-commands.js';
 import { BacklogCapacity } from '../../src/storage/inbox/state/backlog-capacity.js';
-import { EntryRun } from '../../src/storage/inbox/state/entry-run.js';
+import { EntryRun, RunMessages } from '../../src/storage/inbox/state/entry-run.js';
 import { JournalRecord } from '../../src/storage/inbox/state/journal-record.js';
 import { SessionRecord } from '../../src/storage/inbox/state/session-record.js';
 import { Tail } from '../../src/storage/inbox/state/tail.js';
@@ -853,4 +853,33 @@ golden.format<{ readonly tails: readonly number[]; readonly values: readonly Uin
     },
   },
   { tails: [26, 27], values: [utf8('\x01\x00\x00first'), utf8('\x01\x00\x00second')] },
+);
+
+golden.format<{ readonly values: readonly Uint8Array[] }>(
+  'record of the journal with a run in a kept entry',
+  {
+    write({ values }) {
+      const record = new JournalRecord();
+      const data = utf8('..first--second');
+      const writer = { link: () => true } as never;
+      record.applying({ data, record: { key: data, dataAt: 35 }, writer });
+      const messages = Object.assign(new RunMessages(), {
+        bytes: data,
+        count: 2,
+        starts: [2, 9],
+        ends: [7, 15],
+        size: 11,
+      });
+      record.appendRun(28, record.newRun(values[0]!.subarray(0, 3), messages));
+      return record.lines.view();
+    },
+    read(bytes) {
+      const record = new JournalRecord();
+      record.kept.replayed = number => (number === 1 ? utf8('first--second'.padStart(50)) : undefined);
+      const values: Uint8Array[] = [];
+      record.replay(bytes, { append: (_: number, value: Uint8Array) => values.push(value) } as never);
+      return { values };
+    },
+  },
+  { values: [utf8('\x01\x00\x00first'), utf8('\x01\x00\x00second')] },
 );

@@ -1,12 +1,13 @@
 /** Makes the queues of a salvaged database readable, although any of its records may be missing. */
 
 import { ByteReader, ByteWriter, NO_BYTES } from '../../common/base/bytes.js';
-import { holdsEntry, InboxKeys, nameOf } from '../../storage/inbox/format/keys.js';
+import { DATA, holdsEntry, InboxKeys, nameOf } from '../../storage/inbox/format/keys.js';
 import { lacksBody } from '../../storage/inbox/state/bodies.js';
-import { JournalRecord, type LineVisitor } from '../../storage/inbox/state/journal-record.js';
+import { JournalRecord, type LineVisitor, MISSING } from '../../storage/inbox/state/journal-record.js';
+import { KEPT_ENTRIES } from '../../storage/inbox/state/kept-entries.js';
 import { SessionRecord } from '../../storage/inbox/state/session-record.js';
 import { copyCounters, Tail } from '../../storage/inbox/state/tail.js';
-import type { KvReader, KvWriter } from '../../storage/kv/engine/engine.js';
+import type { EntryVisitor, KvReader, KvWriter } from '../../storage/kv/engine/engine.js';
 import type { Damage } from '../../storage/kv/io/lmdb-check.js';
 import { copyOf, RECORD_RANGE_AT, readOrdered53, recordSpan, SERVICE } from '../../storage/kv/keys.js';
 import { entriesIn, wholeService } from '../../storage/kv/kv.js';
@@ -24,8 +25,9 @@ export function repairQueues(
 ): void {
   const openings = failed.flatMap(({ value }) => confirmedOpenings(value ?? NO_BYTES, writer));
   for (const tail of tailsIn(writer, new Map(openings.map(tail => [tail.id, tail])), lost))
-    writeTail(tail, writer);
-  for (const [key] of entriesIn(writer, recordSpan(RECORD.JOURNAL))) writer.remove(key);
+    writeTail(tail, writer, lost);
+  for (const span of [recordSpan(RECORD.JOURNAL), KEPT_ENTRIES])
+    for (const [key] of entriesIn(writer, span)) writer.remove(key);
   const incomplete: Uint8Array[] = [];
   const { start, end } = wholeService(SERVICE.SESSIONS);
   let bytes = 0;
@@ -112,7 +114,7 @@ function tailsIn(
   const record = new JournalRecord();
   const { start, end } = recordSpan(RECORD.JOURNAL);
   let next = 0;
-  reader.scan(start, end, (key, value) => {
+  const replay: EntryVisitor = (key, value) => {
     const number = readOrdered53(key, RECORD_RANGE_AT);
     if (number !== next) {
       for (const { receipts } of certain.values()) receipts?.clear();
@@ -121,7 +123,8 @@ function tailsIn(
     next = number + 1;
     record.replay(value, visitor);
     return true;
-  });
+  };
+  record.kept.replay(reader, () => reader.scan(start, end, replay));
   const messages = [...orphans.values()].reduce((sum, count) => sum + count, 0);
   if (messages > 0)
     lost({
@@ -131,10 +134,19 @@ function tailsIn(
   return new Map([...open.values()].map(tail => [nameOf(tail.tenant, tail.clientId), tail])).values();
 }
 
-function writeTail(tail: Tail, writer: KvWriter): void {
+function writeTail(tail: Tail, writer: KvWriter, lost: (damage: Damage) => void): void {
   const keys = new InboxKeys();
   const session = sessionOf(tail, writer);
   if (session === undefined) return;
+  const { firstSeq } = tail;
+  for (const [at, entry] of tail.entries().entries()) {
+    if (entry?.buffer !== MISSING) continue;
+    tail.remove(firstSeq + at, entry.length);
+    lost({
+      what: 'a part of the queue journal is missing',
+      key: copyOf(keys.seq(tail, DATA.QUEUED, firstSeq + at)),
+    });
+  }
   tail.writeKeys(keys, writer);
   if (session.nextSeq > tail.nextSeq) return;
   copyCounters(tail, session);

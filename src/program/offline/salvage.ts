@@ -8,6 +8,7 @@ import { readUtf8 } from '../../common/base/short-text.js';
 import type { StateRecord } from '../../common/contract/state.js';
 import { DATA, holdsEntry, KIND, NUMBER_BYTES } from '../../storage/inbox/format/keys.js';
 import { applyJournal } from '../../storage/inbox/state/journal.js';
+import { KEPT_ENTRIES } from '../../storage/inbox/state/kept-entries.js';
 import type { Damage } from '../../storage/kv/io/lmdb-check.js';
 import { LmdbEngine } from '../../storage/kv/io/lmdb-engine.js';
 import { logFilesIn } from '../../storage/kv/io/redo-log.js';
@@ -146,7 +147,8 @@ function recordWords(key: Uint8Array): string {
   const kind = key[kindAt(key)];
   if (key[0] === SERVICE.RETAINED && kind === KIND_TOPIC) return `the retained message ${keyWords(key)}`;
   if (key[0] === SERVICE.MAP) return `the map's entry ${keyWords(key)}`;
-  if (contains(JOURNAL, key)) return 'a part of the queue journal (the newest messages of some sessions)';
+  if (contains(JOURNAL, key) || contains(KEPT_ENTRIES, key))
+    return 'a part of the queue journal (the newest messages of some sessions)';
   const at = key.indexOf(0, kindAt(key)) + 1;
   if (key[0] !== SERVICE.SESSIONS || kind !== KIND.CLIENTS || at === 0)
     return `the record 0x${Buffer.from(key.subarray(0, 16)).toString('hex')}`;

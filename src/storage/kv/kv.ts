@@ -103,6 +103,8 @@ export interface StoreJournal {
   /** True if the next turn must begin with `step`, and must be flushed. */
   readonly hasWork: boolean;
   step(writer: KvWriter): void;
+  /** Names a large entry before it is applied, and none afterwards. */
+  applying(entry: AppliedEntry | undefined): void;
   /** Runs last in every transaction. */
   finish(writer: KvWriter): void;
   /** Drops the changes to keys that the current transaction gives up for deletion. */
@@ -112,6 +114,13 @@ export interface StoreJournal {
    * and the caller asks again with a later snapshot.
    */
   isComplete(span: Boundary, snapshot: KvReader): boolean;
+}
+
+export interface AppliedEntry {
+  readonly data: Uint8Array;
+  /** The record of the log that holds only this entry, if there is one, and the offset of `data` in it. */
+  readonly record: { readonly key: Uint8Array; readonly dataAt: number } | undefined;
+  readonly writer: KvWriter;
 }
 
 /**

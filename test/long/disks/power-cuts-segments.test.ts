@@ -51,6 +51,7 @@ const FAULTS = [
     engineEdit('() => this.commitValuesOf(older)', '() => this.commit()'),
   ],
   ['an extent is closed without a flush', WITH_STEPS, engineEdit('this.flush(); if (buffer', 'if (buffer')],
+  ['a segment is reused while the buffer links to it', WITH_STEPS, engineEdit('...this.linked,', '')],
   [
     'the first step drops the extents',
     WITH_STEPS,

@@ -1,13 +1,22 @@
 import { assert } from '../../../common/base/assert.js';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../../common/base/bytes.js';
+import { ShoalError } from '../../../common/base/errors.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { RECORD_RANGE_AT, readOrdered53, recordKey, recordSpan, SERVICE } from '../../kv/keys.js';
-import { type Boundary, contains, isEmpty, overlap, type StoreJournal, wholeService } from '../../kv/kv.js';
+import {
+  type AppliedEntry,
+  type Boundary,
+  contains,
+  isEmpty,
+  overlap,
+  type StoreJournal,
+  wholeService,
+} from '../../kv/kv.js';
 import { RECORD } from '../../kv/replicated/records.js';
 import { DATA, InboxKeys } from '../format/keys.js';
 import { Bodies } from './bodies.js';
 import type { EntryRun, RunMessages } from './entry-run.js';
-import { JournalRecord, type LineVisitor } from './journal-record.js';
+import { JournalRecord, type LineVisitor, MISSING } from './journal-record.js';
 import { SessionRecord } from './session-record.js';
 import {
   copyCounters,
@@ -24,7 +33,7 @@ import {
 } from './tail.js';
 
 export interface JournalLimits extends TailLimits {
-  /** A checkpoint starts when the records or the tails reach these sizes. At twice either, queues write through. */
+  /** A checkpoint starts when the records, the kept entries or the tails reach these sizes. At twice one, queues write through. */
   readonly recordsBytes: number;
   readonly tailsBytes: number;
   /** One turn of a checkpoint writes about this much. */
@@ -86,7 +95,9 @@ const ALL = wholeService(SERVICE.SESSIONS);
  *   and the session neither ends nor changes its key layout.
  * - A receipt is in the tail or has a key, never both. Receipts that the tail lacks may be written at any time.
  * - Each change to a tail has a line (journal-record.ts) in a record of the same transaction. A replay of the records
- *   therefore rebuilds exactly the tails of the last commit. It needs no other entry, and writes nothing.
+ *   therefore rebuilds exactly the tails of the last commit. It writes nothing, and needs no other keys than the kept entries.
+ * - The messages of a large Raft entry are not in the lines, but in a kept entry (kept-entries.ts). That is deleted only after
+ *   the lines that remove them from the tails.
  * - A record is deleted only when all tails that it opens are closed, and the oldest record goes first. A replay thus
  *   skips the lines of a tail whose OPEN line is gone.
  * - With an empty journal, the store holds the same bytes as if it had never had one.
@@ -106,6 +117,7 @@ export class QueueJournal implements StoreJournal {
   private readonly bypassing = new Map<QueueOwner, number>();
   private readonly record = new JournalRecord();
   private readonly memory = this.record.memory;
+  private readonly kept = this.record.kept;
   /** The sizes of the stored records, which have consecutive numbers from `firstRecord` on. */
   private recordSizes: number[] = [];
   private firstRecord = 0;
@@ -196,6 +208,10 @@ export class QueueJournal implements StoreJournal {
 
   // -- Changing queues -----------------------------------------------------------------------------------------
 
+  applying(entry: AppliedEntry | undefined): void {
+    this.record.applying(entry);
+  }
+
   /** Ends the current message. Until this call, all appended values must hold the same Message. */
   endMessage(): void {
     this.record.endMessage();
@@ -203,7 +219,7 @@ export class QueueJournal implements StoreJournal {
 
   /** Joins the parts of an entry in memory that the journal may keep. The Message lies at [start, end) of `bytes`. */
   newEntry(target: Uint8Array, bytes: Uint8Array = NO_BYTES, start = 0, end = bytes.length): Uint8Array {
-    return this.memory.newEntry(target, bytes, start, end);
+    return this.record.newEntry(target, bytes, start, end);
   }
 
   /**
@@ -225,7 +241,7 @@ export class QueueJournal implements StoreJournal {
   }
 
   newRun(target: Uint8Array, messages: RunMessages): EntryRun {
-    return this.memory.newRun(target, messages);
+    return this.record.newRun(target, messages);
   }
 
   /** Like `append`. If it returns false, the caller must append the entries one by one. */
@@ -324,7 +340,10 @@ export class QueueJournal implements StoreJournal {
 
   private exceeds(factor: number): boolean {
     const { recordsBytes, tailsBytes } = this.limits;
-    return this.recordsBytes >= factor * recordsBytes || this.tailsBytes >= factor * tailsBytes;
+    return (
+      Math.max(this.recordsBytes, this.kept.bytes) >= factor * recordsBytes ||
+      this.tailsBytes >= factor * tailsBytes
+    );
   }
 
   /** Writes a session's tail, if it has one, to the keys of its queue. The caller writes or deletes its record. */
@@ -372,6 +391,11 @@ export class QueueJournal implements StoreJournal {
   // -- Records -------------------------------------------------------------------------------------------------
 
   finish(writer: KvWriter): void {
+    this.writeRecord(writer);
+    if (this.isEmpty || this.kept.isSweepDue(this.tailsBytes)) this.kept.sweep(this.allTails(), writer);
+  }
+
+  private writeRecord(writer: KvWriter): void {
     const { record, recordSizes } = this;
     if (record.lines.length > 0 && (recordSizes.length > 0 || this.tails.size > 0)) {
       if (recordSizes.length === 0) writer.setHasJournal?.(true);
@@ -383,7 +407,7 @@ export class QueueJournal implements StoreJournal {
 
   /** Writes the record before the end of its transaction if it is large. */
   finishIfLarge(writer: KvWriter): void {
-    if (this.record.lines.length > RECORD_BYTES_MAX) this.finish(writer);
+    if (this.record.lines.length > RECORD_BYTES_MAX) this.writeRecord(writer);
   }
 
   /** Releases the memory of the entries that no tail holds. Call it at the end of a turn. */
@@ -413,6 +437,16 @@ export class QueueJournal implements StoreJournal {
     this.recordSizes = [];
     this.dueTails = [];
     this.recordsBytes = this.dueRecords = 0;
+    this.kept.replay(reader, () => this.replayRecords(reader));
+    const buffers = new Set<ArrayBufferLike>();
+    for (const tail of this.allTails()) tail.listBuffers(buffers);
+    if (buffers.has(MISSING))
+      throw new ShoalError('SHOAL_STORAGE_CORRUPT', 'the queue journal refers to messages that are missing');
+    // A store must be able to start on a full disk, so its first turns take no checkpoint.
+    if (!this.isEmpty) this.pauseSeconds = hasFailed ? RETRY_SECONDS : 1;
+  }
+
+  private replayRecords(reader: KvReader): void {
     const visitor = this.replayer();
     reader.scan(RECORDS.start, RECORDS.end, (key, value) => {
       const number = readOrdered53(key, RECORD_RANGE_AT);
@@ -421,8 +455,6 @@ export class QueueJournal implements StoreJournal {
       this.countRecord(this.record.replay(value, visitor));
       return true;
     });
-    // A store must be able to start on a full disk, so its first turns take no checkpoint.
-    if (!this.isEmpty) this.pauseSeconds = hasFailed ? RETRY_SECONDS : 1;
   }
 
   private replayer(): LineVisitor {
@@ -469,7 +501,7 @@ export class QueueJournal implements StoreJournal {
   }
 
   step(writer: KvWriter): void {
-    if (this.dueRecords === 0) this.beginCheckpoint();
+    if (this.dueRecords === 0) this.beginCheckpoint(writer);
     const { dueTails } = this;
     let leftBytes = this.limits.stepBytes;
     while (leftBytes > 0 && dueTails.length > 0) {
@@ -482,8 +514,10 @@ export class QueueJournal implements StoreJournal {
     if (leftBytes > 0) this.deleteRecords(Math.ceil(leftBytes / DELETION_BYTES), writer);
   }
 
-  private beginCheckpoint(): void {
+  private beginCheckpoint(writer: KvWriter): void {
     assert(this.dueTails.length === 0, 'a checkpoint starts after the last one has written its tails');
+    // The tails that open from now on then hold back none of the present entries.
+    this.kept.sweep(this.allTails(), writer);
     this.dueRecords = this.recordSizes.length;
     for (const tenant of [...this.tails.keys()].sort()) {
       const byClient = this.tails.get(tenant)!;
@@ -508,7 +542,9 @@ export class QueueJournal implements StoreJournal {
       this.recordsBytes -= bytes;
       this.dueRecords--;
     }
-    if (this.dueRecords === 0) this.checkpoints++;
+    if (this.dueRecords > 0) return;
+    this.checkpoints++;
+    this.kept.sweep(this.allTails(), writer);
     if (!this.isEmpty) return;
     assert(this.recordsBytes === 0, 'the journal counts the bytes of its records');
     writer.setHasJournal?.(false);

@@ -85,6 +85,8 @@ export class Tail implements SessionAddress, QueueCounters {
   receipts: Set<number> | undefined;
   /** The sizes of messages that a scan has read from their keys, so that their removal need not read them again. */
   scanned: Map<number, number> | undefined;
+  /** Each says that the messages from `seq` on lie in no kept entry (kept-entries.ts) before the number `kept`. */
+  private marks: { seq: number; kept: number }[] | undefined;
   private readonly keyBytes: number;
   /** The one object whose `tail` is this tail. */
   private owner: QueueOwner | undefined;
@@ -161,6 +163,22 @@ export class Tail implements SessionAddress, QueueCounters {
       if (entry === undefined || (at > 0 && entry === appended.at(at - 1))) continue;
       buffers.add(entry instanceof QueuedRun ? entry.run.buffer : entry.buffer);
     }
+  }
+
+  /**
+   * Returns the number of the oldest kept entry that the appended messages may need. Each sweep calls it with the number that the
+   * next entry gets, and with that number from the previous sweep.
+   */
+  oldestKept(previous: number, next: number): number {
+    if (this.appended.length === 0) {
+      this.marks = undefined;
+      return next;
+    }
+    const marks = (this.marks ??= [{ seq: 0, kept: previous }]);
+    if (marks.at(-1)!.seq === this.nextSeq) marks.pop();
+    marks.push({ seq: this.nextSeq, kept: next });
+    while (marks[1]!.seq <= this.firstSeq) marks.shift();
+    return marks[0]!.kept;
   }
 
   /** Removes a message that the queue holds, and returns the growth of `bytes`, which may be negative. */

@@ -23,6 +23,8 @@ export type EntryVisitor = (key: Uint8Array, value: Uint8Array) => boolean;
 export interface KvWriter extends KvReader {
   put(key: Uint8Array, value: Uint8Array): void;
   remove(key: Uint8Array): void;
+  /** Gives a key of the journal the value of a log's record, without writing that again. Returns false if it cannot. */
+  link?(key: Uint8Array, other: Uint8Array): boolean;
   /** Marks the database so that releases without a journal refuse it, or clears the mark. Only files need the mark. */
   setHasJournal?(hasJournal: boolean): void;
 }

@@ -139,6 +139,12 @@ export class MemoryEngine implements SnapshotEngine, KvWriter {
     this.change(latin1(key), copyOf(value));
   }
 
+  link(key: Uint8Array, other: Uint8Array): boolean {
+    const value = this.get(other);
+    if (value !== undefined) this.change(latin1(key), value);
+    return value !== undefined;
+  }
+
   remove(key: Uint8Array): void {
     this.change(latin1(key), undefined);
   }

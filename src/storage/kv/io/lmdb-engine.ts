@@ -120,6 +120,12 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     else this.physicalPut(key, this.appendIfShortLived(key, value) ?? value);
   }
 
+  link(key: Uint8Array, other: Uint8Array): boolean {
+    const pointer = this.data.link(key, other);
+    if (pointer !== undefined) this.physicalPut(key, pointer);
+    return pointer !== undefined;
+  }
+
   /** Appends a large short-lived value to the newest segment if it can, and returns its pointer. */
   private appendIfShortLived(key: Uint8Array, value: Uint8Array): Uint8Array | undefined {
     if (value.length < VALUE_BYTES_MIN || value.length > VALUE_BYTES_MAX || !contains(SHORT_LIVED, key))

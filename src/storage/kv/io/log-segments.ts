@@ -11,7 +11,7 @@ import type { Extent } from './format.js';
 import { isPresent } from './optional-files.js';
 import { logFileOf, RedoLog } from './redo-log.js';
 
-/** The keys of the queue journal and of the Raft logs, which are adjacent. Their values are appended and soon deleted. */
+/** The keys of the queue journal, of its kept entries and of the Raft logs, which are adjacent. Their values are appended and soon deleted. */
 export const SHORT_LIVED: Boundary = {
   start: recordSpan(RECORD.JOURNAL).start,
   end: recordSpan(RECORD.LOG).end,
@@ -166,6 +166,14 @@ export class LogSegments {
     if (pointer === undefined) return undefined;
     this.open(log.segment).keys.push(copyOf(key));
     return encodePointer(this.id, pointer);
+  }
+
+  /** Notes that `key` holds `stored` too, and returns its segment. It refuses all but pointers into the two newest. */
+  link(key: Uint8Array, stored: Uint8Array): number | undefined {
+    const segment = decodePointer(this.id, stored)?.segment;
+    if (segment === undefined || !this.logs.slice(-2).some(log => log.segment === segment)) return undefined;
+    this.open(segment).keys.push(copyOf(key));
+    return segment;
   }
 
   /** Returns the value that a pointer names, and any other value unchanged. */

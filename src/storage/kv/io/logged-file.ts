@@ -7,7 +7,7 @@ import { RECORD_BYTES_MAX } from '../engine/redo-record.js';
 import type { LogMode } from '../engine/write-actions.js';
 import { fitsOneStep, WriteBack } from '../engine/write-back.js';
 import { WriteBuffer } from '../engine/write-buffer.js';
-import { compareKeys } from '../keys.js';
+import { compareKeys, copyOf } from '../keys.js';
 import type { DataFile } from './data-file.js';
 import { type DiskTimer, suitsDirectWrites } from './direct-writer.js';
 import { decodeFormat, type Extent, encodeFormat, FORMAT, type Format, KEY_FORMAT } from './format.js';
@@ -45,8 +45,8 @@ export type BufferAction = 'commit' | 'keep' | 'freeze';
  * Invariants
  * - Between writes, a replay yields exactly what `buffer` shows.
  * - A buffer is frozen only between writes, and when its records are flushed. A step thus writes nothing that a crash could undo.
- * - A write-back makes extents obsolete only if the next buffer has begun in another segment. A buffer thus has no pointer
- *   into a segment that a replay does not read.
+ * - A write-back makes extents obsolete only if the next buffer has begun in another segment. A buffer thus points only
+ *   into segments that a replay reads, and into those that it has linked to. None of them is freed.
  * - A write-back leaves out keys that the next buffer has changed. That buffer's records are thus flushed before any extent is dropped.
  * - Every commit is flushed before the log is overwritten, with either durability.
  * - The format record names the log before its first record is written, and until its last one is committed. A missing
@@ -75,6 +75,9 @@ export class LoggedFile {
   private closed: readonly Extent[] | undefined;
   /** The number of closed extents that the write-back makes obsolete. */
   private frozenExtents = 0;
+  /** The segments that the buffer has linked to, and those of the frozen buffer. */
+  private linked = new Set<number>();
+  private frozenLinked = new Set<number>();
   /** The buffer that was written back last. Reusing its memory spares full collections, and keeps malloc from hoarding. */
   private unusedBuffer: WriteBuffer | undefined;
   private readonly capacityBytes: number;
@@ -150,6 +153,9 @@ export class LoggedFile {
     const extent = { segment: 0, position: 0, commit: file.lastCommit, ...start, count };
     this.log = RedoLog.reopen(path, logId, extent, end);
     this.segments?.recover(closed ?? [], this.log, this.buffer);
+    for (const log of this.logs)
+      if (this.segments?.keysIn(log, this.buffer).some(key => this.buffer.hasChanged(key)))
+        this.linked.add(log.segment);
     this.reserve.recover();
     this.deleteUnusedFiles();
   }
@@ -173,6 +179,15 @@ export class LoggedFile {
       if (done === changes.length) return true;
       if (!this.log!.takesRecords || !this.nextSegment('keep')) return false;
     }
+  }
+
+  /** Returns the pointer that `other` holds, for `key` to hold it too, or undefined if it has none that can be shared. */
+  link(key: Uint8Array, other: Uint8Array): Uint8Array | undefined {
+    const stored = this.segments && this.reader.get(other);
+    const segment = stored && this.segments!.link(key, stored);
+    if (segment === undefined) return undefined;
+    this.linked.add(segment);
+    return copyOf(stored!);
   }
 
   /** Undoes the running write. */
@@ -212,6 +227,7 @@ export class LoggedFile {
     log?.restart(this.file.lastCommit, position);
     this.endWriteBack();
     this.buffer.truncate(0);
+    this.linked.clear();
     this.loggedBytes = 0;
     this.bufferNumber++;
   }
@@ -248,6 +264,7 @@ export class LoggedFile {
       compareKeys(key, SHORT_LIVED.end) >= 0 && this.buffer.hasChanged(key);
     this.writeBack = new WriteBack(this.buffer, isReplaced);
     this.frozenExtents = extents;
+    [this.frozenLinked, this.linked] = [this.linked, new Set()];
     this.buffer = new WriteBuffer(this.buffer, this.capacityBytes, this.unusedBuffer);
     this.unusedBuffer = undefined;
     this.loggedBytes = 0;
@@ -258,6 +275,7 @@ export class LoggedFile {
     this.unusedBuffer = this.writeBack?.buffer;
     this.writeBack = undefined;
     this.frozenExtents = 0;
+    this.frozenLinked.clear();
     this.buffer.below = this.file;
   }
 
@@ -326,9 +344,10 @@ export class LoggedFile {
     return segments;
   }
 
-  /** Returns the oldest segment that no replay reads, if no key points into it or there are enough segments. */
+  /** Returns the oldest segment that no replay needs, if no key points into it or there are enough segments. */
   private segmentToFree(segments: LogSegments, closed: readonly Extent[]): RedoLog | undefined {
-    const oldest = segments.logs.find(one => !closed.some(({ segment }) => segment === one.segment));
+    const needed = [...closed.map(({ segment }) => segment), ...this.linked, ...this.frozenLinked];
+    const oldest = segments.logs.find(({ segment }) => !needed.includes(segment));
     if (oldest === undefined || segments.logs.length >= SEGMENTS_KEPT) return oldest;
     return segments.keysIn(oldest, this.loggedReader).length === 0 ? oldest : undefined;
   }

@@ -33,6 +33,9 @@ export function writeEntry(writer: ByteWriter, entry: Entry): void {
   writer.u8(entry.kind).u53(entry.session).u53(entry.sequence).blob(entry.data);
 }
 
+/** The offset of the first entry's data in a record. */
+export const FIRST_DATA_AT = 35;
+
 /** Reads one entry of a batch. Its data is a view into the reader's bytes. */
 export function readEntry(reader: ByteReader, term: number, index: number): Entry {
   const kind = reader.u8() as EntryKind;

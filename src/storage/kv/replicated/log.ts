@@ -4,12 +4,13 @@ import { Fifo } from '../../../common/base/fifo.js';
 import { compactCopy } from '../../../common/base/word-copy.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
 import { copyOf, ordered53, RECORD_REST_AT, readOrdered53, recordKey } from '../keys.js';
-import { type Boundary, entriesIn } from '../kv.js';
+import { type AppliedEntry, type Boundary, entriesIn } from '../kv.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
 import { decodeConfiguration } from '../raft/configuration-codec.js';
 import { entryBytes } from '../raft/log.js';
 import { ENTRY, type Entry, type HardState, type SnapshotMeta, type StoredLog } from '../raft/ready.js';
 import {
+  FIRST_DATA_AT,
   type LogState,
   readBatchHead,
   readEntry,
@@ -38,7 +39,7 @@ export const LOG_LIMITS: LogLimits = {
   headersMax: 32_768, // @tiny 4 64
 };
 
-/** An entry of this size is worth a buffer of its own. */
+/** An entry of this size is worth a buffer and a record of its own. */
 export const LARGE_ENTRY_BYTES = 4096; // @tiny 64 256
 
 /** The header of one record, or of several adjacent ones that are no larger together than one may be. */
@@ -55,7 +56,7 @@ interface StoredBatch {
 /**
  * Stores a range's Raft log, hard state and applied index in an engine.
  *
- * Entries that arrive together and share a term form one record, keyed by the first index. A turn's entries thus cost
+ * Small entries that arrive together and share a term form one record, keyed by the first index. A turn's entries thus cost
  * one write and one checksum, and terms are looked up in the record headers, which stay in memory. Everything else is a
  * single record that `finish` writes once per turn. Writes update the in-memory state at once, so after a failed
  * transaction the log must be discarded and reopened.
@@ -248,13 +249,17 @@ export class RangeLog implements StoredLog {
     const { batchEntriesMax, batchBytesMax } = this.limits;
     for (let at = 0; at < entries.length;) {
       const { term } = entries[at]!;
-      let end = at;
-      let bytes = 0;
-      while (end < entries.length && end - at < batchEntriesMax && entries[end]!.term === term) {
-        bytes += entryBytes(entries[end]!);
-        if (bytes > batchBytesMax && end > at) break;
-        end++;
-      }
+      const fits = (entry: Entry | undefined) =>
+        entry?.term === term && entry.data.length < LARGE_ENTRY_BYTES;
+      let end = at + 1;
+      let bytes = entryBytes(entries[at]!);
+      if (fits(entries[at]))
+        while (
+          fits(entries[end]) &&
+          end - at < batchEntriesMax &&
+          (bytes += entryBytes(entries[end]!)) <= batchBytesMax
+        )
+          end++;
       this.putBatch(writer, entries, at, end);
       at = end;
     }
@@ -342,6 +347,13 @@ export class RangeLog implements StoredLog {
   }
 
   // -- Records -------------------------------------------------------------------------------------------------
+
+  recordOf({ index, term }: Entry): AppliedEntry['record'] {
+    if (index <= this.snapshot.index || index > this.last) return undefined;
+    const batch = this.batches[this.batchOf(index)]!;
+    if (batch.count > 1 || batch.term !== term) return undefined;
+    return { key: copyOf(this.batchKey(index)), dataAt: FIRST_DATA_AT };
+  }
 
   private batchKey(first: number): Uint8Array {
     return ordered53(recordKey(this.key, RECORD.LOG, this.rangeId), first).view();

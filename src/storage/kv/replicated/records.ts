@@ -21,6 +21,8 @@ export const RECORD = {
   GARBAGE: 0x67,
   /** The records of the queue journal, keyed by their numbers in place of a range id (inbox/state/journal.ts). */
   JOURNAL: 0x6a,
+  /** The entries in which the journal's messages lie, keyed likewise (inbox/state/kept-entries.ts). */
+  KEPT_ENTRY: 0x6b,
   /** The messages that many queues share, with their reference counts (inbox/state/bodies.ts). */
   BODY: 0x62,
   /** The store's identity, kept under range id 0. */
@@ -59,6 +61,8 @@ export const ANSWERS_VERSION = 17;
 export const DOWNTIME_VERSION = 17;
 /** A session keeps the time of the oldest retained message that its queue has dropped (contract/queue-repair.ts). */
 export const REPAIR_TIME_VERSION = 17;
+/** The journal refers to the range's large entries instead of holding their messages (inbox/state/kept-entries.ts). */
+export const KEPT_ENTRIES_VERSION = 17;
 
 /** The version of the previous release, and the lowest that is served. An older range is converted first (migrate/conversion.ts). */
 export const RANGE_VERSION_MIN = 16;

@@ -21,9 +21,10 @@ import { type Descriptor, memberOf, writeDescriptor } from './descriptor.js';
 import type { EntryHolder, EntryMemory } from './entry-memory.js';
 import { Install } from './install.js';
 import { LagMeter } from './lag.js';
-import type { LogLimits, RangeLog } from './log.js';
+import { LARGE_ENTRY_BYTES, type LogLimits, type RangeLog } from './log.js';
 import { LogRetention, type RetentionLimits } from './log-retention.js';
 import { Pending } from './pending.js';
+import { KEPT_ENTRIES_VERSION } from './records.js';
 import type { ReplicaTable } from './replica-table.js';
 import type { RangeState } from './state.js';
 import { NO_OUTCOME, type OutcomeSink, type Turn, WAITS } from './turn.js';
@@ -342,9 +343,19 @@ export class Replica implements EntryHolder {
       this.queue = [];
     }
     this.advanceInstall(turn);
+    const entries = ready?.entries ?? [];
+    // The entries are stored before they are applied, so that the journal can refer to their records.
+    const isAlone = this.isAlone();
+    if (!isAlone) log.append(turn.writer, entries);
     this.applyQueue(turn);
     if (this.isDestroyed) return;
-    this.store(turn, ready);
+    if (ready?.hardState !== undefined) log.setHardState(ready.hardState);
+    if (isAlone) this.storeAlone(turn, entries);
+    else {
+      log.setApplied(this.appliedTo);
+      if (this.raft.lastIndex >= log.applied) log.compact(this.compactableTo);
+    }
+    this.compactableTo = 0;
     log.trim(turn.writer, this.host.limits.trimRecordsMax);
     this.state?.finish(turn);
     log.finish(turn.writer);
@@ -387,13 +398,19 @@ export class Replica implements EntryHolder {
   /** Applies one entry. It returns false if the entry cannot be applied yet. */
   private applyOne(entry: Entry, turn: Turn): boolean {
     if (entry.index <= this.appliedTo) return true;
+    const { data } = entry;
+    const mayBeKept =
+      data.length >= LARGE_ENTRY_BYTES && this.state!.descriptor.version >= KEPT_ENTRIES_VERSION;
+    const journal = mayBeKept ? this.host.parts.journal : undefined;
+    journal?.applying({ data, record: this.log.recordOf(entry), writer: turn.writer });
     const outcome = this.state!.apply(entry, turn, this.host.table);
+    journal?.applying(undefined);
     if (outcome === WAITS) return false;
     this.appliedTo = entry.index;
     if (outcome === NO_OUTCOME) return true;
     const { session, sequence } = entry;
     const isKept =
-      outcome === OUTCOME.DONE && isInOrder(entry.data) && this.host.reportsOutputsOf(this.state!.descriptor);
+      outcome === OUTCOME.DONE && isInOrder(data) && this.host.reportsOutputsOf(this.state!.descriptor);
     if (this.pending.take(session, sequence) || isKept)
       turn.outcomes.add(this.rangeId, session, sequence, outcome);
     else turn.outcomes.drop();
@@ -421,16 +438,13 @@ export class Replica implements EntryHolder {
     return target;
   }
 
-  private store(turn: Turn, ready: Ready | undefined): void {
-    const { log, raft, appliedTo, compactableTo } = this;
-    this.compactableTo = 0;
-    if (ready?.hardState !== undefined) log.setHardState(ready.hardState);
-    const entries = ready?.entries ?? [];
+  /** Stores only those entries of a group of one that have not been applied. */
+  private storeAlone(turn: Turn, entries: readonly Entry[]): void {
+    const { log, appliedTo } = this;
     // The old entries that are being replaced were never applied, although new ones at their indices may have been.
     const kept = entries.length === 0 ? log.lastIndex : Math.min(log.lastIndex, entries[0]!.index - 1);
     log.setApplied(Math.max(log.applied, Math.min(appliedTo, kept)));
-    const isAlone = this.isAlone();
-    if (isAlone && log.applied === log.lastIndex) {
+    if (log.applied === log.lastIndex) {
       let at = 0;
       while (at < entries.length && entries[at]!.index <= appliedTo) at++;
       log.compact(log.applied);
@@ -440,8 +454,7 @@ export class Replica implements EntryHolder {
     }
     log.append(turn.writer, entries);
     log.setApplied(appliedTo);
-    if (isAlone) log.compact(log.applied);
-    else if (raft.lastIndex >= log.applied) log.compact(compactableTo);
+    log.compact(log.applied);
   }
 
   listBuffers(used: Set<ArrayBufferLike>): void {

@@ -14,9 +14,9 @@ let acknowledged = Number(acknowledgedBefore);
 
 for (let number = done + 1; number <= done + Number(writes); number++) {
   const work = (writer: KvWriter) => {
-    for (const [key, value] of changesOf(number))
+    for (const [key, value, linked] of changesOf(number))
       if (value === undefined) writer.remove(key);
-      else writer.put(key, value);
+      else if (linked === undefined || !writer.link!(key, linked)) writer.put(key, value);
   };
   if (number % 5 > 2) engine.writeUnflushed(work);
   else

@@ -9,11 +9,27 @@ export const COUNT_KEY = Buffer.from('count');
 
 const keyOf = (kind: number, number: number) => recordKey(new ByteWriter(16), kind, number).copy();
 
-/** Returns the changes of a write. A removal has no value. */
-export function changesOf(number: number): [key: Buffer, value?: Buffer | undefined][] {
+/** A removal has no value. A link names the key that has its value already. */
+type Change = [key: Buffer, value?: Buffer | undefined, linked?: Buffer];
+
+/** Returns the changes of a write. */
+export function changesOf(number: number): Change[] {
+  const changes = ownChangesOf(number);
+  // Such a link often points into the previous segment, and outlasts the value's own key.
+  if (number > 6 && number % 3 === 0) {
+    const [linked, value] = ownChangesOf(number - 6).find(([key]) =>
+      key.equals(keyOf(RECORD.JOURNAL, number - 6)),
+    )!;
+    changes.push([keyOf(RECORD.KEPT_ENTRY, number), value, linked]);
+    changes.push([keyOf(RECORD.KEPT_ENTRY, Math.max(0, number - 90))]);
+  }
+  return changes;
+}
+
+function ownChangesOf(number: number): Change[] {
   const random = new SeededRandom(number);
   const value = (bytes: number) => Buffer.alloc(bytes, `<${number} ${random.u32()}>`);
-  const changes: [Buffer, (Buffer | undefined)?][] = [
+  const changes: Change[] = [
     [keyOf(RECORD.JOURNAL, number), value(random.pick([100, 5000, 20_000, 40_000]))],
     [keyOf(RECORD.JOURNAL, Math.max(0, number - 8))],
   ];

@@ -12,15 +12,18 @@ import { LmdbEngine } from '../../../../src/storage/kv/io/lmdb-engine.js';
 import { SERVICE } from '../../../../src/storage/kv/keys.js';
 import { entriesIn } from '../../../../src/storage/kv/kv.js';
 import {
+  attach,
   attachRequest,
   FOREVER,
+  insert,
   insertRequest,
   readAttachReply,
+  subscribe,
   subscribeRequest,
   to,
 } from '../../../support/unit/storage/inbox/inbox-calls.js';
 import { StoreCluster } from '../../../support/unit/storage/kv/store-cluster.js';
-import { message } from '../../../support/unit/storage/kv/store-harness.js';
+import { message, StoreHarness } from '../../../support/unit/storage/kv/store-harness.js';
 
 const EVERYTHING = { start: Uint8Array.of(0), end: Uint8Array.of(0xff) };
 
@@ -111,5 +114,40 @@ describe('an acknowledged message that is only in the logs', () => {
     const queued = queuedIn(stopped.records());
     await stopped.close();
     expect(queued).toEqual([[1, 2]]);
+  });
+});
+
+describe('messages that lie in kept entries', () => {
+  function storeWithThree(): StoreHarness {
+    const store = new StoreHarness();
+    subscribe(store, attach(store, { clientId: 'reader' }).attachment, to('#'));
+    for (const text of ['one', 'two', 'three']) insert(store, text.padEnd(5000));
+    return store;
+  }
+
+  it('are imported', async () => {
+    const stopped = await StoppedNodeDirs.open([await dataDirOf(storeWithThree())]);
+    const queued = queuedIn(stopped.records());
+    await stopped.close();
+    expect(queued).toEqual([[1, 2, 3]]);
+  });
+
+  it('are salvaged, except those of a damaged entry', async () => {
+    const dataDir = await dataDirOf(storeWithThree());
+    const file = join(dataDir, 'ranges', 'data.mdb');
+    const bytes = readFileSync(file);
+    bytes[bytes.indexOf('two  ')] ^= 1;
+    writeFileSync(file, bytes);
+    const findings = [];
+    let queued;
+    const report = { damaged: words => findings.push(words), unverified() {} };
+    await salvage(dataDir, temporaryFolder(), report, async records => {
+      queued = queuedIn(records);
+    });
+    expect(queued).toEqual([[1, 3]]);
+    expect(findings).toEqual([
+      expect.stringContaining('a part of the queue journal (the newest messages'),
+      expect.stringContaining('a queued message of the session acme/reader is lost'),
+    ]);
   });
 });

@@ -1,6 +1,7 @@
 import type { ClientCounters } from '../../../../../src/common/contract/stored-clients.js';
 import type { ClusterView } from '../../../../../src/storage/kv/balance/cluster-view.js';
 import { OwnStatus } from '../../../../../src/storage/kv/balance/own-status.js';
+import type { SnapshotEngine } from '../../../../../src/storage/kv/engine/engine.js';
 import { TENANT_SERVICES } from '../../../../../src/storage/kv/keys.js';
 import { NO_HINTS, wholeService } from '../../../../../src/storage/kv/kv.js';
 import { type Descriptor, firstRange, ROLE } from '../../../../../src/storage/kv/replicated/descriptor.js';
@@ -19,6 +20,12 @@ const TUNING = {
   chunkSessions: 2,
 };
 
+/** The engines of the first stores, and the number of earlier clusters that have used them. */
+interface Disks {
+  readonly engines: readonly SnapshotEngine[];
+  readonly run: number;
+}
+
 /** The store threads of some nodes, with a network between them that keeps order. */
 export class StoreCluster {
   readonly stores: StoreHarness[] = [];
@@ -35,13 +42,20 @@ export class StoreCluster {
   private readonly frames: { readonly from: number; readonly to: number; readonly arrive: () => void }[] = [];
 
   private readonly commitDelayMs: number;
+  private readonly disks: Disks;
 
   /**
    * These stores are the voters of the sessions and retained messages. Until their restart, they serve an old `version` as
    * the gateways of an older release did.
    */
-  constructor(voters: number, version = RANGE_VERSION, commitDelayMs = 0) {
+  constructor(
+    voters: number,
+    version = RANGE_VERSION,
+    commitDelayMs = 0,
+    disks: Disks = { engines: [], run: 0 },
+  ) {
     this.commitDelayMs = commitDelayMs;
+    this.disks = disks;
     for (let index = 0; index < voters; index++) this.add();
     if (version < RANGE_VERSION_MIN) for (const { ranges } of this.stores) serveOldFormats(ranges, version);
     for (const service of TENANT_SERVICES) {
@@ -60,10 +74,11 @@ export class StoreCluster {
   /** One more store, which has nothing yet. */
   add(stored?: ClientCounters): StoreHarness {
     const index = this.stores.length;
+    const { engines, run } = this.disks;
     const store = new StoreHarness(
-      { engine: new FullEngine(), network: { ...this.networkOf(index), stored } },
-      this.stores[0]?.nowMs,
-      1000 * (index + 1),
+      { engine: engines[index] ?? new FullEngine(), network: { ...this.networkOf(index), stored } },
+      this.stores[0]?.nowMs ?? 1000 + 100_000 * run,
+      1000 * (index + 1) + run,
     );
     this.stores.push(store);
     return store;

@@ -22,7 +22,9 @@ const MIB = 2 ** 20;
 const ROOMY = { queueMessagesMax: 100_000, queueBytesMax: 100 * MIB };
 const textOf = (seq: number, bytes: number) => `${seq}:`.padEnd(bytes, 'x');
 const journalBytes = ({ engine }: StoreHarness) =>
-  entriesIn(engine, recordSpan(RECORD.JOURNAL)).reduce((sum, [, value]) => sum + value.length, 0);
+  [RECORD.JOURNAL, RECORD.KEPT_ENTRY]
+    .flatMap(kind => entriesIn(engine, recordSpan(kind)))
+    .reduce((sum, [, value]) => sum + value.length, 0);
 
 function session(store: StoreHarness, clientId: string, tenant = TENANT): number {
   const { attachment } = attach(store, { clientId, tenant });

@@ -47,7 +47,7 @@ const WRITE_THROUGH = { recordsBytes: 0 };
 function recovered(reader: KvReader): string {
   const copy = new MemoryEngine();
   const fill = (writer: KvWriter) => {
-    for (const span of [SESSIONS, JOURNAL])
+    for (const span of [SESSIONS, JOURNAL, recordSpan(RECORD.KEPT_ENTRY)])
       for (const [key, value] of entriesIn(reader, span)) writer.put(key, value);
     applyJournal(writer);
   };

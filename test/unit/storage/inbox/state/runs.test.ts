@@ -18,6 +18,7 @@ import { writePull } from '../../../../../src/common/contract/inbox-push.js';
 import { type Message, NO_CAPACITY, writeMessage } from '../../../../../src/common/contract/message.js';
 import { OPTION } from '../../../../../src/common/contract/subscription.js';
 import { applyJournal, QueueJournal } from '../../../../../src/storage/inbox/state/journal.js';
+import { KEPT_ENTRIES } from '../../../../../src/storage/inbox/state/kept-entries.js';
 import { Queue } from '../../../../../src/storage/inbox/state/queue.js';
 import type { KvWriter } from '../../../../../src/storage/kv/engine/engine.js';
 import { MemoryEngine } from '../../../../../src/storage/kv/engine/memory-engine.js';
@@ -84,7 +85,7 @@ function spyOn<Owner extends object>(owner: Owner, method: keyof Owner) {
 function recovered({ engine }: StoreHarness): string[] {
   const copy = new MemoryEngine();
   const fill = (writer: KvWriter) => {
-    for (const span of [SESSIONS, recordSpan(RECORD.JOURNAL)])
+    for (const span of [SESSIONS, recordSpan(RECORD.JOURNAL), KEPT_ENTRIES])
       for (const [key, value] of entriesIn(engine, span)) writer.put(key, value);
     applyJournal(writer);
   };

@@ -127,6 +127,25 @@ describe('the segments of a redo log', () => {
     for (const one of [engine, open('killed')]) expect(numbersIn(one)).toEqual([1, 98, 99, 100]);
   });
 
+  it('share a value between two keys, unless it lies in an older segment than the previous one', async () => {
+    const engine = append(openBusy(), 2, 32);
+    const linked: boolean[] = [];
+    engine.writeUnflushed(writer => {
+      for (const number of [1, 2, 20, 32]) linked.push(writer.link!(keyOf(100 + number), keyOf(number)));
+      for (const number of numbers(1, 32)) writer.remove(keyOf(number));
+    });
+    expect(linked).toEqual([false, false, true, true]);
+    append(engine, 33, 70, 1);
+    expect(isInDataFile(20)).toBe(false);
+    kill();
+    await engine.close();
+    for (const one of [open(), open('killed')])
+      expect([20, 32].map(number => valueFor(number).equals(one.get(keyOf(100 + number))!))).toEqual([
+        true,
+        true,
+      ]);
+  });
+
   it('change before the large pages of a commit leave no room for a value', () => {
     const engine = append(open('live', { pageBytes: PAGE_BYTES.large }), 1);
     engine.second();

@@ -13,8 +13,9 @@ export function joinLine(
   to: Subscription,
   qos: number,
 ): boolean {
-  if (publication.retain) session.retainedFeed?.seen.note(publication, to.ids);
-  if (session.outputOrder?.held.take(publication, to, qos)) return true;
+  const isHeld = session.outputOrder?.held.take(publication, to, qos);
+  if (publication.retain) session.retainedFeed?.seen.note(publication, to.ids, 0, isHeld);
+  if (isHeld) return true;
   if (qos > 0) return session.queue.offer(publication, to, qos);
   deliverQos0(session, publication, to);
   return true;

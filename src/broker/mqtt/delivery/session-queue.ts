@@ -82,7 +82,9 @@ export interface QueueOwner extends Subscriber {
 
 /** Keeps a retained message from repeating or undoing a live one (retained/feed-output.ts). */
 interface RetainedFilter {
-  readonly seen: { note(publication: Publication, ids: readonly number[] | null): void };
+  readonly seen: {
+    note(publication: Publication, ids: readonly number[] | null, seq?: number, isHeld?: boolean): void;
+  };
   shouldSendQueued(publication: Publication, retain: number, subscription: Subscription): boolean;
   shouldSendStored(
     publication: Publication,

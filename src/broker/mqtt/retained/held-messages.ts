@@ -95,7 +95,7 @@ export class HeldMessages {
     this.storedCount++;
     this.add({ request, qos: head.qos, bytes: publication.costBytes, copy: null });
     this.passLaterRequests(request);
-    if (publication.retain) this.session.retainedFeed?.seen.note(publication, head.ids, seq);
+    if (publication.retain) this.session.retainedFeed?.seen.note(publication, head.ids, seq, true);
     return 'held';
   }
 

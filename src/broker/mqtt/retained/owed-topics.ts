@@ -7,7 +7,7 @@
  *    (delivery/session-queue.ts), when they get a packet id, so QoS 0 messages pass a full window. After a SUBSCRIBE,
  *    messages are first held behind its retained ones (held-messages.ts).
  * 3. **The owed topics** are those on which the line has dropped a message with RETAIN. Their values are read from the
- *    store, and are sent only when the line is empty (repair.ts), so they can be neither outdated nor overtaken. A viewer's
+ *    store, and are sent when nothing waits before them in the line (repair.ts), so they cannot be outdated. A viewer's
  *    conflated topics are owed too, but as a position in an order that the viewers share (delivery/conflation.ts).
  *
  * Two rules keep the set, wherever the message has waited: a drop makes its topic owed, and sending a message that has

@@ -1,7 +1,7 @@
 import { Message } from '../../../common/contract/message.js';
 import { REPAIR } from '../../../common/contract/queue-repair.js';
 import { REASON } from '../../codec/codec.js';
-import { reportRepair } from '../delivery/inbox-requests.js';
+import { markQueueEnd, type QueueMark, reportRepair } from '../delivery/inbox-requests.js';
 import { MemoryQueue } from '../delivery/memory-queue.js';
 import { sendQos0 } from '../delivery/qos0.js';
 import { ordinarySubscriptionsTo } from '../delivery/read-acl.js';
@@ -51,6 +51,8 @@ export class Repair extends OwedTopics {
   private readonly repairs: Repairs;
   /** The values that wait for room, last first. */
   private values: Value[] = [];
+  /** The end of the stored queue after the values were read. */
+  private mark: QueueMark | null = null;
   private awaitsReply = false;
   /** What the session knows of the debt of its stored queue (contract/queue-repair.ts). */
   private stored: 'none' | 'announced' | 'due' | 'running' = 'none';
@@ -95,12 +97,18 @@ export class Repair extends OwedTopics {
     const bytesMax = Math.min(PAGE_BYTES, session.connection.policy.limits.connectionBufferBytesMax / 4);
     this.awaitsReply = true;
     readTopics(session, topics, Math.floor(bytesMax), read => {
-      this.awaitsReply = false;
       this.values = Array.from(read, ([topic, message]) => ({ topic, debt: debts.get(topic)!, message }));
       this.values.reverse();
-      this.pump();
-      session.turns.endTurn();
+      if (session.storedQueue === null) this.onRead(null);
+      else markQueueEnd(session.storedQueue, mark => this.onRead(mark));
     });
+  }
+
+  private onRead(mark: QueueMark | null): void {
+    this.mark = mark;
+    this.awaitsReply = false;
+    this.pump();
+    this.session.turns.endTurn();
   }
 
   /** Returns false if the value must go on waiting. */
@@ -117,8 +125,10 @@ export class Repair extends OwedTopics {
     );
     // An older value means that the store has not taken the dropped one.
     const copies = value.publishedAtMs < debt.sinceMs ? [] : copiesOf(readable);
-    const needsWindow = !queue.isStored && value.qos > 0 && copies.some(({ qos }) => qos > 0);
-    if (session.connection.overflow !== null || !queue.canSendNow(needsWindow ? 1 : 0)) return false;
+    // Like a live message, a value at QoS 0 passes the queue. A deletion may have had any QoS, and may wait there itself.
+    const followsQueue = (message === undefined || value.qos > 0) && copies.some(({ qos }) => qos > 0);
+    if (session.connection.overflow !== null || !session.canWrite()) return false;
+    if (followsQueue && !(session.storedQueue?.hasReached(this.mark!) ?? queue.canSendNow(1))) return false;
     this.settle(topic);
     value.origin = null;
     value.retain = true;

@@ -272,6 +272,7 @@ export class RetainedFeed extends FeedOutput implements PageReader {
       if (this.mayOvertakeInbox(fresh) || this.repeatsInserted(kept)) this.awaitQueue(kept);
       else this.takePage(kept);
     };
+    if (session.outputOrder?.held.isIdle !== false) this.seen.trim();
     this.seen.watch(() => page.map(topicOf), this.inInbox);
     this.state = { name: 'flushing' };
     if (this.seen.isIncomplete) this.confirm(page, [], proceed);

@@ -32,6 +32,8 @@ export class SeenMessages {
   liveCount = 0;
   /** The sequence number of the last message that was noted from the inbox. */
   lastSeq = 0;
+  /** True once a message has found the notes full. */
+  isIncomplete = false;
   /** The latest live message, by topic. */
   private latest: Map<string, LiveMessage> | null = null;
   /** The keys of the messages that the session has published to its own subscriptions, oldest first. */
@@ -39,32 +41,36 @@ export class SeenMessages {
 
   /** The most topics that are noted unless they are watched, and the most own messages. */
   private readonly countMax: number;
-  /** The time of the oldest message that has found the notes full. */
-  private incompleteFromMs = Number.POSITIVE_INFINITY;
+  /** No message of QoS 2 before this time lacks its note. */
+  private qos2LackedMs = Number.POSITIVE_INFINITY;
   /** The topics of the feed's page, and of its messages in the inbox. The former are listed only when they are needed. */
   private page: ReadonlySet<string> | (() => string[]) = () => [];
   private inInbox: ReadonlyMap<string, unknown> = NOTHING;
-  /** The topics that are noted only because they are watched. */
+  /** The topics that are noted only because they are watched, or their messages are held. */
   private watched: string[] = [];
 
   constructor(bytesMax: number) {
     this.countMax = Math.ceil(bytesMax / NOTE_BYTES);
   }
 
-  get isIncomplete(): boolean {
-    return this.incompleteFromMs !== Number.POSITIVE_INFINITY;
-  }
-
-  /** Returns whether a message is newer than a subscription, and may have come live without a note. */
+  /** Returns whether a message of QoS 2 is newer than a subscription, and may have come live without a note. */
   mayLack({ publishedAtMs }: Publication, subscribedMs: number): boolean {
-    return publishedAtMs > subscribedMs && publishedAtMs >= this.incompleteFromMs;
+    return publishedAtMs > subscribedMs && publishedAtMs >= this.qos2LackedMs;
   }
 
-  /** Notes these topics from now on, even beyond the bound, in place of those of the last call. */
+  /** Notes these topics from now on, even beyond the bound. */
   watch(page: () => string[], inInbox: ReadonlyMap<string, unknown>): void {
     this.page = page;
     this.inInbox = inInbox;
-    this.watched = this.watched.filter(topic => inInbox.has(topic) || !this.latest!.delete(topic));
+  }
+
+  /** Forgets the notes beyond the bound, except those for the inbox. Call it between pages, while no message is held. */
+  trim(): void {
+    this.watched = this.watched.filter(topic => {
+      if (this.inInbox.has(topic)) return true;
+      this.qos2LackedMs = Math.min(this.qos2LackedMs, this.latest!.get(topic)!.atMs);
+      return !this.latest!.delete(topic);
+    });
   }
 
   private isWatched(topic: string): boolean {
@@ -82,7 +88,7 @@ export class SeenMessages {
   }
 
   /** Notes that the session received a message that was published with RETAIN. `seq` is its number in the inbox, if any. */
-  note(publication: Publication, ids: readonly number[] | null, seq = 0): void {
+  note(publication: Publication, ids: readonly number[] | null, seq = 0, isHeld = false): void {
     if (seq !== 0 && seq <= this.lastSeq) return; // The message was noted when it was held.
     if (seq !== 0) this.lastSeq = seq;
     const latest = (this.latest ??= new Map<string, LiveMessage>());
@@ -91,9 +97,11 @@ export class SeenMessages {
     const last = latest.get(topic);
     // The inbox lags behind the live path, so its message may be older than the one that is noted.
     if (last !== undefined && atMs < last.atMs) return;
-    if (last === undefined && latest.size >= this.countMax) {
-      this.incompleteFromMs = Math.min(this.incompleteFromMs, atMs);
-      if (!this.isWatched(topic)) return;
+    // Messages of QoS 2 have further room, because they must not be repeated.
+    if (last === undefined && latest.size >= this.countMax * (publication.qos === 2 ? 2 : 1)) {
+      this.isIncomplete = true;
+      if (publication.qos === 2) this.qos2LackedMs = Math.min(this.qos2LackedMs, atMs);
+      if (!isHeld && !this.isWatched(topic)) return;
       this.watched.push(topic);
     }
     const copies = last?.atMs === atMs ? last.copies : [];

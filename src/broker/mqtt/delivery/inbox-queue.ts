@@ -1,8 +1,7 @@
 import type { ByteReader } from '../../../common/base/bytes.js';
 import { Fifo } from '../../../common/base/fifo.js';
-import { OP, STATUS, type Status } from '../../../common/contract/contract.js';
+import { OP } from '../../../common/contract/contract.js';
 import { type AttachReply, writeDetach } from '../../../common/contract/inbox.js';
-import { writeSeqList, writeSeqs } from '../../../common/contract/inbox-messages.js';
 import { creditFor, recipientOf, writePull } from '../../../common/contract/inbox-push.js';
 import { MessageHead } from '../../../common/contract/message.js';
 import { QOS0_MODE } from '../../../common/contract/qos0.js';
@@ -17,17 +16,17 @@ import { StoreRoute } from '../message/source.js';
 import type { StoredQueue } from '../message/subscriber.js';
 import type { Subscription } from '../message/subscription.js';
 import { callback } from '../peers/caller.js';
-import { lossOf } from '../peers/store-loss.js';
 import type { CopyBalance } from './copy-balance.js';
 import type { Handover } from './handover.js';
 import type { InboxQueues } from './inbox-queues.js';
-import { deleteSubscriptions, type QueueMark, releaseReceived, setQueueLimits } from './inbox-requests.js';
+import { deleteSubscriptions, type QueueMark, setQueueLimits } from './inbox-requests.js';
+import { empty, InboxWindow, idOf } from './inbox-window.js';
 import { AWAITING } from './inflight-out.js';
 import { Prefetched } from './prefetched.js';
 import { Qos0Paths, queuesQos0 } from './qos0-paths.js';
 import { countDenied } from './read-acl.js';
 import type { RetainedProgress } from './retained-progress.js';
-import { type QueueOwner, SessionQueue } from './session-queue.js';
+import type { QueueOwner } from './session-queue.js';
 import { type PushedEntry, StoredDelivery } from './stored-delivery.js';
 import { UnsentReturns } from './unsent-returns.js';
 
@@ -36,33 +35,15 @@ const CREDIT_AHEAD = 64; // @tiny 1 4
 /** Near the memory limit, a connection gets only this credit, and only when it has sent all that it has. */
 const CREDIT_MIN = 8;
 const NAMED_MS = 1000;
-/** One request releases at most this many packet ids. */
-const RELEASED_MAX = 1024; // @tiny 2 4
-/** The number of packet ids. */
-const IDS = 65_535;
-/** All idle queues share these two lists, which stay empty. */
-const NO_SEQS: number[] = [];
+/** All idle queues share this list, which stays empty. */
 const NO_DELIVERIES: StoredDelivery[] = [];
 const MESSAGE = new MessageHead();
 
-/**
- * The queue of a persistent session, which is its inbox in the store. A packet id is derived from the
- * message's sequence number (contract/inbox.ts), so a message keeps its id when it is resent after a reconnect or a
- * crash [MQTT-4.4.0-1]. The inbox keeps each message until it is finished.
- */
-export class InboxQueue extends SessionQueue implements StoredQueue {
-  readonly attachment: number;
-  /** The mesh peer of the store thread that holds the session. */
-  readonly store: number;
+/** The queue of a persistent session. It fetches the messages from the session's inbox in the store, and sends them in order. */
+export class InboxQueue extends InboxWindow implements StoredQueue {
   readonly keepsAnswers: boolean;
   /** The digest of the tenant and the client id, which pushes for this connection carry. */
   readonly recipient: number;
-  /** A packet id in flight plus this multiple of `IDS` is its sequence number, unless `otherSeqs` has the id. */
-  private seqBase = 0;
-  /** The sequence numbers of the packet ids that were in flight when `seqBase` changed. */
-  private otherSeqs: Map<number, number> | null = null;
-  /** The highest sequence number ever sent. A message up to this number is a redelivery when it is sent again. */
-  sentSeq: number;
   /** The `sentSeq` with which the connection began. */
   readonly redeliverTo: number;
   private readonly all: InboxQueues;
@@ -108,12 +89,6 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   /** The filters that an earlier connection has left with that mark, until the queue starts. */
   private unfinishedFilters: readonly string[] | null = null;
   private readonly creditMax: number;
-  /** The sequence numbers of finished messages, which are reported to the inbox at the end of the turn. */
-  private finished = NO_SEQS;
-  /** The ids whose PUBREC is reported with them. */
-  private received: number[] | null = null;
-  /** The ids of the client's own QoS 2 messages whose PUBREL is reported with them. */
-  private released: number[] | null = null;
   /** Null until the client leaves a shared group, or yields messages to idle members. */
   private returns: UnsentReturns | null = null;
 
@@ -124,13 +99,11 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     store: number,
     attached: AttachReply,
   ) {
-    super(session, receiveMax);
+    super(session, receiveMax, store, attached);
     this.all = all;
-    this.store = store;
-    this.attachment = attached.attachment;
     this.keepsAnswers = attached.answers !== undefined;
     this.recipient = recipientOf(session.tenant.name, session.clientId);
-    this.sentSeq = this.redeliverTo = attached.sentSeq;
+    this.redeliverTo = attached.sentSeq;
     this.resumedSeq = attached.lastQueuedSeq;
     this.resumedRepair = attached.repair;
     this.qos2SentMs = attached.repair?.leftMs ?? session.turns.clusterMs();
@@ -401,7 +374,6 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   override shrink(): void {
     super.shrink();
     if (this.waiting.length === 0) this.waiting = NO_DELIVERIES;
-    if (this.finished.length === 0) this.finished = NO_SEQS;
   }
 
   /** The unsent messages stay in the inbox. */
@@ -551,124 +523,12 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     return this.session.retainedFeed?.shouldSendStored(publication, retain, ids, seq) !== false;
   }
 
-  private takeSeq(seq: number, state: number): boolean {
-    const id = idOf(seq);
-    if (seq - id !== this.seqBase) {
-      this.otherSeqs = new Map(this.someIds(IDS).map(other => [other, this.seqOf(other)]));
-      this.seqBase = seq - id;
-    }
-    return this.take(id, state);
+  protected reportLater(): void {
+    this.all.reportLater(this);
   }
 
-  /**
-   * Returns 0 for a message whose id is still used by the one 65,535 earlier, because a client needs the same id at each
-   * redelivery. A receiver inside the broker does not, and may keep one message for a long time.
-   */
-  private takeOtherId(seq: number, qos: number): number {
-    if (qos !== 1 || !this.session.takesAnyPacketId) return 0;
-    const id = this.takeSpareId(() => 0);
-    (this.otherSeqs ??= new Map()).set(id, seq);
-    return id;
-  }
-
-  /** Returns the sequence number of a message in flight. */
-  seqOf(id: number): number {
-    return this.otherSeqs?.get(id) ?? this.seqBase + id;
-  }
-
-  // -- acknowledgements --------------------------------------------------------------------------------------
-
-  /** PUBREL is sent only after the inbox has durably recorded the receipt. */
-  protected onReceived(id: number): void {
-    this.advance(id, AWAITING.STORED_PUBREC);
-    if (this.received === null) this.all.reportLater(this);
-    (this.received ??= []).push(id);
-  }
-
-  private flushReceived(ids: readonly number[]): void {
-    const { session } = this;
-    const { caller } = session.router;
-    const onReply = (status: Status) => {
-      if (session.ended) return;
-      if (status !== STATUS.OK) return session.onStoreLost(lossOf(status));
-      for (const id of ids) this.sendPubrel(id);
-    };
-    const call = callback(onReply, reason => session.onStoreLost(reason));
-    this.received = null;
-    writeSeqs(
-      caller.begin(OP.INBOX_RECEIVED, call),
-      this.attachment,
-      ids.map(id => this.seqOf(id)),
-    );
-    caller.send(this.store);
-  }
-
-  /** Has the inbox forget a packet id of the client. The PUBRELs of a turn share a request if the store allows that. */
-  releaseLater(packetId: number): void {
-    if (this.released === null) this.all.reportLater(this);
-    const countMax = this.session.dispatcher.inserts.takesSourcesAt(this.store) ? RELEASED_MAX : 1;
-    if ((this.released ??= []).push(packetId) >= countMax) this.flushReleased(this.released);
-  }
-
-  private flushReleased(packetIds: readonly number[]): void {
-    const { session } = this;
-    this.released = null;
-    releaseReceived(this, packetIds, loss => {
-      if (session.ended) return;
-      if (loss !== undefined) return session.onStoreLost(loss);
-      for (const packetId of packetIds) session.onReleased(packetId);
-    });
-  }
-
-  protected onFinished(id: number): void {
-    this.finish(id);
-  }
-
-  private finish(id: number): void {
-    this.finishSeq(this.seqOf(id));
-    this.release(id);
-  }
-
-  /** Removes a message from the inbox, and leaves its packet id as it is. */
-  finishSeq(seq: number): void {
-    if (this.finished.length === 0) this.all.reportLater(this);
-    if (this.finished === NO_SEQS) this.finished = [seq];
-    else this.finished.push(seq);
-  }
-
-  /** The id is far from those of the next and the last messages. */
-  takeSpareId(draw: () => number): number {
-    return this.takeNext(this.sentSeq + (IDS >> 2) + (draw() % (IDS >> 1)), AWAITING.PUBACK);
-  }
-
-  override release(id: number): void {
-    if (this.otherSeqs?.delete(id) && this.otherSeqs.size === 0) this.otherSeqs = null;
-    super.release(id);
-  }
-
-  /** Reports the received, released, finished and returned messages to the inbox, at the end of the turn and before a detach. */
+  /** Is called at the end of the turn, and before a detach. */
   flushFinished(): void {
-    if (this.received !== null) this.flushReceived(this.received);
-    if (this.released !== null) this.flushReleased(this.released);
-    const { finished } = this;
-    const returned = this.returns?.seqs ?? NO_SEQS;
-    if (finished.length + returned.length === 0) return;
-    this.all.countFinished(this, finished.length);
-    const { router } = this.session;
-    const writer = router.caller.begin(OP.INBOX_ACKED, null);
-    writeSeqs(writer, this.attachment, finished);
-    if (returned.length > 0) writeSeqList(writer, returned);
-    router.caller.send(this.store);
-    empty(finished);
-    empty(returned);
+    this.all.countFinished(this, this.report(this.returns?.seqs));
   }
-}
-
-/** Empties an array. Setting its length would call into the engine, and make the next push allocate. */
-function empty(items: unknown[]): void {
-  while (items.length > 0) items.pop();
-}
-
-function idOf(seq: number): number {
-  return ((seq - 1) % IDS) + 1;
 }

@@ -72,6 +72,9 @@ const LEFT: State = { name: 'left' };
  * Each *flush* is one of the whole cluster (publish/flusher.ts). The flush that follows the opening of the second path
  * first waits for the gap that tells equal messages apart (copy-balance.ts).
  *
+ * A connected session cannot simply stay with its inbox. It must get QoS 0 messages also while the store is slow, lacks a
+ * quorum, or has no more space for them.
+ *
  * When the client returns, its mode is QUEUED.
  *
  * 1. Live copies are discarded, because the inbox has them too, until the client has nearly emptied its queue.

@@ -1,5 +1,5 @@
 /**
- * What waits for a session, and in which order it is sent.
+ * A session has three things that wait for it, and they are sent in this order.
  *
  * 1. **The unwritten bytes** (output/backlog.ts) are encoded, and are never dropped.
  * 2. **The line** has the messages in the order of their arrival. Its head is the connection's overflow
@@ -9,6 +9,9 @@
  * 3. **The owed topics** are those on which the line has dropped a message with RETAIN. Their values are read from the
  *    store, and are sent when nothing waits before them in the line (repair.ts), so they cannot be outdated. A viewer's
  *    conflated topics are owed too, but as a position in an order that the viewers share (delivery/conflation.ts).
+ *
+ * The line's parts stay separate because each has its own unit. The overflow has approved packets with their ids, which a stored
+ * queue takes from its sequence numbers. Held messages have no ids yet, and retained messages pass them.
  *
  * Two rules keep the set, wherever the message has waited: a drop makes its topic owed, and sending a message that has
  * arrived later settles the topic. An UNSUBSCRIBE settles what only its subscription was owed.

@@ -54,7 +54,7 @@ export class Repair extends OwedTopics {
   /** The end of the stored queue after the values were read. */
   private mark: QueueMark | null = null;
   private awaitsReply = false;
-  /** What the session knows of the debt of its stored queue (contract/queue-repair.ts). */
+  /** The state of the stored queue's debt (contract/queue-repair.ts). */
   private stored: 'none' | 'announced' | 'due' | 'running' = 'none';
 
   constructor(session: OrderedSession, repairs: Repairs) {

@@ -1,7 +1,6 @@
 import { assert } from '../../../common/base/assert.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
-import type { OrderedStep } from './output-order.js';
 
 /** Limits a lookup that makes up for dropped messages. */
 export interface Repeat {
@@ -27,8 +26,12 @@ export interface Start {
   readonly tie?: { readonly topic: string; readonly key: string };
 }
 
-/** The place of a request among the session's output. */
-export type Turn = Pick<OrderedStep, 'isOrdered' | 'hasResponded' | 'dueMs'>;
+/** The place of a request among the session's output (`OrderedStep` in output-order.ts). */
+export interface Turn {
+  readonly isOrdered: boolean;
+  readonly hasResponded: boolean;
+  readonly dueMs: number;
+}
 
 /** The turn of a lookup that no SUBSCRIBE of this connection awaits. */
 export const NO_TURN: Turn = { isOrdered: false, hasResponded: true, dueMs: 0 };

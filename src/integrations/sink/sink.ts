@@ -249,7 +249,7 @@ export class Sink {
     if (
       this.isFailing ||
       this.settings.paused ||
-      this.dropOf(false, bytesOf(message.publication), message.tenant, 'message') !== undefined
+      this.dropOf(false, bytesOf(message.publication), message.tenant, 'forecast') !== undefined
     )
       return false;
     this.push(message);

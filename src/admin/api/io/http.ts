@@ -2,6 +2,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { Server as HttpsServer } from 'node:https';
 import type { AddressInfo, Socket } from 'node:net';
 import type { SecureContextOptions } from 'node:tls';
+import { restWithoutDescriptors } from '../../../common/base/io/descriptors.js';
 import { listenError } from '../../../common/base/listen-error.js';
 import type { Closable } from '../../../common/base/scope.js';
 import { skipProxyHeaders } from './optional-proxy-header.js';
@@ -82,6 +83,7 @@ export async function openHttp(
   });
   server.on('connection', (socket: Socket) => connections.admit(socket));
   await listen(server, what, host, port);
+  await restWithoutDescriptors(server);
   return {
     host,
     port: (server.address() as AddressInfo).port,

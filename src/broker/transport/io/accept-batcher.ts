@@ -1,13 +1,11 @@
 import { performance } from 'node:perf_hooks';
+import type { WatchedHandle } from '../../../common/base/io/descriptors.js';
 
 /** Node's handle of a listening TCP or Unix socket. */
-export interface ListeningHandle {
+export interface ListeningHandle extends WatchedHandle {
   onconnection(status: number, client: never): void;
   open(fd: number): number;
   listen(backlog: number): number;
-  /** With these calls libuv starts and stops to watch the descriptor. */
-  readStart(): number;
-  readStop(): number;
   close(): void;
 }
 

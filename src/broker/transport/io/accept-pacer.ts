@@ -1,4 +1,5 @@
 import { performance } from 'node:perf_hooks';
+import { pauseAccepting } from '../../../common/base/io/descriptors.js';
 import type { ConnectionSlots } from '../transport.js';
 import { AcceptBatcher, type ListeningHandle } from './accept-batcher.js';
 
@@ -21,8 +22,7 @@ const WINDOW_CONNECTIONS = 4;
  * clients while the others wait for a CPU, and the clients stay on it for good.
  *
  * A thread above its share stops watching the socket. It still looks fifty times a second, so that clients get in while
- * all other threads are stuck. libuv has no call that pauses a listener, but `readStop` after `readStart` has that effect
- * on a handle that was opened from a descriptor. On any other handle both calls do nothing.
+ * all other threads are stuck.
  *
  * Clients that leave at once put each thread above its share for a moment, so full pauses would soon stop all threads.
  *
@@ -83,8 +83,7 @@ export class AcceptPacer {
 
   private pause(): void {
     this.batcher.setBatching(false);
-    this.handle.readStart();
-    this.handle.readStop();
+    pauseAccepting(this.handle);
   }
 
   /** Ends the pause as soon as the thread is back within its share. The checks become rarer as the pause goes on. */

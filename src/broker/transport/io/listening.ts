@@ -1,7 +1,5 @@
 import { lookup } from 'node:dns/promises';
-import { closeSync, openSync } from 'node:fs';
 import { connect, createServer, isIP } from 'node:net';
-import { devNull } from 'node:os';
 import { listenError } from '../../../common/base/listen-error.js';
 import type { ListenerCounters } from '../transport.js';
 
@@ -64,17 +62,4 @@ function tryListening(address: string, port: number): Promise<number | string> {
       server.close(() => resolve(bound !== null && typeof bound === 'object' ? bound.port : port));
     });
   });
-}
-
-/** Returns whether the process can open `count` more files. */
-export function hasFreeDescriptors(count: number): boolean {
-  const opened: number[] = [];
-  try {
-    while (opened.length < count) opened.push(openSync(devNull, 'r'));
-    return true;
-  } catch (error) {
-    return !['EMFILE', 'ENFILE'].includes((error as NodeJS.ErrnoException).code ?? '');
-  } finally {
-    for (const fd of opened) closeSync(fd);
-  }
 }

@@ -8,6 +8,7 @@ import {
 } from 'node:net';
 import { connect as connectTls, createServer as createTlsServer, type Server as TlsServer } from 'node:tls';
 import { type ErrorCode, ShoalError } from '../../../common/base/errors.js';
+import { restWithoutDescriptors } from '../../../common/base/io/descriptors.js';
 import type { Closable } from '../../../common/base/scope.js';
 import { type StreamSecurity, type StreamTls, streamSecurity } from '../../underlay/io/stream-tls.js';
 import type { Opener } from '../greeting.js';
@@ -96,7 +97,9 @@ export class LinkPort implements Dialer, Closable {
       sockets.add(socket);
       socket.once('close', () => sockets.delete(socket));
     });
-    return new LinkPort(server, sockets, await bind(server, host, port), tls, prover, internalBindings);
+    const bound = await bind(server, host, port);
+    await restWithoutDescriptors(server);
+    return new LinkPort(server, sockets, bound, tls, prover, internalBindings);
   }
 
   /** Hands future connections to the link set. Connections that arrive earlier are closed. */

@@ -2,6 +2,7 @@ import { type AddressInfo, createServer, type Server as NetServer, type Socket }
 import { createServer as createTlsServer, type Server as TlsServer } from 'node:tls';
 import { type Metadata, Server, ServerCredentials } from '@grpc/grpc-js';
 import { ShoalError } from '../../../common/base/errors.js';
+import { restWithoutDescriptors } from '../../../common/base/io/descriptors.js';
 import type { StreamTls } from '../../underlay/io/stream-tls.js';
 import { streamSecurity } from '../../underlay/io/stream-tls.js';
 import type { RpcEndpoint } from '../transport.js';
@@ -108,6 +109,7 @@ export class GrpcServer implements IncomingOwner {
   static async listen(endpoint: RpcEndpoint, options: GrpcServerOptions): Promise<GrpcServer> {
     const server = new GrpcServer(endpoint, options);
     await server.bind(options.host, options.port);
+    await restWithoutDescriptors(server.listener, BACKLOG);
     return server;
   }
 

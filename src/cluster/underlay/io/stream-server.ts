@@ -1,5 +1,7 @@
+import { once } from 'node:events';
 import { createServer, type Server, type Socket } from 'node:net';
 import { createServer as createTlsServer, type Server as TlsServer } from 'node:tls';
+import { restWithoutDescriptors } from '../../../common/base/io/descriptors.js';
 import { plainAddress } from '../../../common/base/ip.js';
 import { STREAM_PACKET_BYTES_MAX } from '../transport.js';
 import { formatAddress } from './address.js';
@@ -87,17 +89,13 @@ export class StreamServer {
   }
 
   /** Resolves with the port; rejects with the system's error. */
-  listen(host: string, port: number, ipv6Only: boolean): Promise<number> {
+  async listen(host: string, port: number, ipv6Only: boolean): Promise<number> {
     const { server } = this;
-    return new Promise((resolve, reject) => {
-      server.once('error', reject);
-      server.listen({ host, port, ipv6Only, backlog: BACKLOG }, () => {
-        server.off('error', reject);
-        // Out of descriptors: the kernel keeps the connection, and it is accepted later.
-        server.on('error', () => {});
-        resolve((server.address() as { port: number }).port);
-      });
-    });
+    await once(server.listen({ host, port, ipv6Only, backlog: BACKLOG }), 'listening');
+    await restWithoutDescriptors(server, BACKLOG);
+    // Out of descriptors: the kernel keeps the connection, and it is accepted later.
+    server.on('error', () => {});
+    return (server.address() as { port: number }).port;
   }
 
   /** Renews the certificate for new connections. */

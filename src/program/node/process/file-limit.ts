@@ -1,8 +1,8 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { performance } from 'node:perf_hooks';
 import { REFUSALS_MAX } from '../../../broker/mqtt/connection/admission.js';
-import { hasFreeDescriptors } from '../../../broker/transport/io/listening.js';
 import type { Log } from '../../../common/base/env.js';
+import { hasFreeDescriptors } from '../../../common/base/io/descriptors.js';
 
 /** The descriptors reserved for the metrics server, `$SYS`, reloaded files and plugins. */
 const RESERVE = 128;

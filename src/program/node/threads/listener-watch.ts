@@ -1,7 +1,7 @@
 import type { Admission } from '../../../broker/mqtt/connection/admission.js';
-import { hasFreeDescriptors } from '../../../broker/transport/io/listening.js';
 import type { Listener } from '../../../broker/transport/transport.js';
 import type { Log } from '../../../common/base/env.js';
+import { hasFreeDescriptors } from '../../../common/base/io/descriptors.js';
 import { type CounterBlock, LISTENER_EVENTS, TRANSPORT_INDEX } from '../../../common/base/metrics.js';
 import { DESCRIPTORS_REMEDY } from '../process/file-limit.js';
 import type { AdmissionInput } from './mqtt-worker.js';

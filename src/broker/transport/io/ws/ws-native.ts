@@ -2,6 +2,7 @@
 
 import { containErrors } from '../../../../common/base/connection-error.js';
 import { ShoalError } from '../../../../common/base/errors.js';
+import { hasFreeDescriptors } from '../../../../common/base/io/descriptors.js';
 import { plainAddress } from '../../../../common/base/ip.js';
 import { listenError } from '../../../../common/base/listen-error.js';
 import { HIDDEN_INPUT, type InputHolder, type ReadBytes, TOO_MUCH_HIDDEN } from '../../hidden-input.js';
@@ -15,14 +16,7 @@ import {
   type SocketQueues,
   type SocketTable,
 } from '../../transport.js';
-import {
-  freePort,
-  hasFreeDescriptors,
-  isPortInUse,
-  listenFailure,
-  newCounters,
-  resolveHost,
-} from '../listening.js';
+import { freePort, isPortInUse, listenFailure, newCounters, resolveHost } from '../listening.js';
 import { ipv6Text } from '../proxy-protocol.js';
 import { checkTlsFiles, type TlsFiles } from '../tls/tls-files.js';
 import { TlsSlices } from '../tls/tls-slices.js';

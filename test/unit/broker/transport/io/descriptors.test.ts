@@ -7,8 +7,11 @@ import { IMPLEMENTATIONS, isSecure } from '../../../../support/unit/broker/trans
 import { wsOptions } from '../../../../support/unit/broker/transport/io/options.js';
 
 const SCRIPT = 'test/support/unit/broker/transport/io/no-descriptors.mjs';
+const OTHER_PORTS = ['other http', 'other gossip', 'other grpc', 'other links'];
 
-it.skipIf(lacksProgram('prlimit', 'bash')).each(IMPLEMENTATIONS.filter(name => !isSecure(name)))(
+it
+  .skipIf(lacksProgram('prlimit', 'bash'))
+  .each([...IMPLEMENTATIONS.filter(name => !isSecure(name)), ...OTHER_PORTS])(
   'a thread rests while the process has no descriptors, and accepts again afterwards (%s)',
   async name => {
     const args = [SCRIPT, ...name.split(' '), JSON.stringify({ ...wsOptions(), slots: undefined })];

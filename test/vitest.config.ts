@@ -74,7 +74,7 @@ const WITH_MANY_THREADS = ['test/e2e/protocol-threads.test.ts'];
 /** These suites saturate their nodes or their clients. Beside other files they would exceed the product's own time limits. */
 const ALONE = [
   'test/long/devices/fleet-day.test.ts',
-  'test/long/limits/loads.test.ts',
+  'test/long/limits/{loads,tenant-memory}.test.ts',
   'test/long/sparkplug/sparkplug-host.test.ts',
   'test/long/replication/spread-data.test.ts',
 ];

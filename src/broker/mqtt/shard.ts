@@ -97,7 +97,7 @@ export class Shard {
     this.turns = turns;
     this.wire = remote === undefined ? options.wire : new JoinedWire(options.wire, remote);
     this.caller = new Caller(this.wire, env.random.u32(), workLimits.storeRequests);
-    const { threadFilters, retainedPrefixes, stored, sharedUsage } = options;
+    const { threadFilters, retainedPrefixes, stored, sharedUsage, observer, intercept = null } = options;
     const router = new Router({
       links,
       caller: this.caller,
@@ -119,7 +119,6 @@ export class Shard {
     this.drops = drops;
     this.dispatcher = dispatcher;
     const cluster = remote === undefined ? null : this.openCluster(remote, outbox);
-    const flusher = new Flusher(dispatcher, cluster, monotonicMs);
     this.cluster = cluster;
     this.broker = new BrokerPublisher(dispatcher);
     this.receipts = new Receipts(dispatcher, ledger.accounts.receipts);
@@ -127,7 +126,6 @@ export class Shard {
 
     const pressure = new Backpressure(this.wire, cluster?.egress ?? null);
     const io = ioOf(options, { turns, outbox, drops, pressure, workLimits, ledger });
-    const { observer, intercept = null } = options;
     const hooks = { observer, intercept, monitor: null, events: null, deliveries: null };
     const settings = { limits, features, topicLimits: io.topicLimits };
     const tenants = new ShardTenants(io, dispatcher, settings, keys, options.tenants);
@@ -143,7 +141,7 @@ export class Shard {
       hooks,
       dispatcher,
       cluster,
-      flusher,
+      flusher: new Flusher(dispatcher, cluster, monotonicMs),
       tenants,
       willRights,
       clientIds,

@@ -34,6 +34,8 @@ class Line {
   /** The inserts that were sent, from the oldest unanswered one on. */
   readonly open = new Fifo<Qos0Insert>();
   openBytes = 0;
+  /** True from a drop until the next answer. Further messages are dropped meanwhile, so that the queues get one gap. */
+  isCut = false;
 
   get last(): Qos0Insert {
     const fifo = this.waiting.length > 0 ? this.waiting : this.open;
@@ -98,6 +100,10 @@ export class Qos0Inserts {
     const { name } = publication.topic!.tenant;
     let line = this.lines.get(name);
     if (line === undefined) this.lines.set(name, (line = new Line()));
+    if (line.isCut) {
+      this.memory.lackedBytes += publication.costBytes;
+      return this.drops.drop('store_behind', publication, source);
+    }
     const insert = new Qos0Insert(publication, source, member);
     if (line.openBytes < OPEN_BYTES_MAX) return this.send(line, insert);
     line.waiting.push(insert);
@@ -107,6 +113,7 @@ export class Qos0Inserts {
 
   private dropNewest(tenant: string, bytesMax: number): void {
     const line = this.lines.get(tenant)!;
+    line.isCut = true;
     while (this.memory.chargeOf(tenant) > bytesMax) {
       const { copy, publisher, watchers } = line.waiting.pop()!;
       this.memory.charge(tenant, -copy.costBytes);
@@ -154,6 +161,7 @@ export class Qos0Inserts {
     if (--insert.unanswered > 0) return;
     const { open, waiting } = line;
     line.openBytes -= insert.requestBytes;
+    line.isCut = false;
     while (waiting.length > 0 && line.openBytes < OPEN_BYTES_MAX) {
       this.memory.charge(insert.tenant.name, -waiting.at(0)!.copy.costBytes);
       this.send(line, waiting.shift()!);

@@ -1,6 +1,7 @@
 /**
  * Writes archived messages as CSV or NDJSON, for the command and the dashboard. Both formats have the fields of an HTTP sink's
- * record, and every name and payload can be recovered from them exactly. This file also runs in a browser.
+ * record and then `kind`, and every name and payload can be recovered from them exactly.
+ * This file also runs in a browser.
  */
 import type { ArchivedMessage } from './archive.js';
 
@@ -32,7 +33,7 @@ export interface Formatter {
 
 /** Excel reads a file as UTF-8 only if it begins with a byte order mark. */
 const CSV_HEADER =
-  '\ufeffid,tenant,topic,clientid,username,timestamp,qos,retain,properties,payload,encoding\r\n';
+  '\ufeffid,tenant,topic,clientid,username,timestamp,qos,retain,properties,payload,encoding,kind\r\n';
 /** A spreadsheet would run a cell with one of these beginnings as a formula, also in their full-width forms. */
 const SIGN = '[=+\\-@＝＋－＠]';
 const NEGATIVE_NUMBER = String.raw`-(?:\d+(?:[.,]\d*)?|[.,]\d+)(?:[eE][+-]?\d+)?`;
@@ -76,7 +77,7 @@ function jsonLines(tenantJson: string): Formatter['lineOf'] {
       payloadText === undefined
         ? `"${row.payloadBase64}","encoding":"base64"`
         : `${JSON.stringify(payloadText)},"encoding":"plain"`;
-    return `{"id":"${id}","tenant":${tenantJson},${names},${fields},"payload":${payload}}\n`;
+    return `{"id":"${id}","tenant":${tenantJson},${names},${fields},"payload":${payload},"kind":${JSON.stringify(row.kind ?? null)}}\n`;
   };
 }
 
@@ -89,7 +90,7 @@ function csvLines(tenantCell: string, utcText: (dateMs: number) => string): Form
       propertiesJson === '{}' ? '"{}"' : cellOf(propertiesJson.replace(INNER_FORMULA, '\\u003b'));
     const isPlain = payloadText !== undefined && !NEEDS_BASE64.test(payloadText);
     const payload = isPlain ? `${cellOf(payloadText)},plain` : `${cellOf(row.payloadBase64)},base64`;
-    return `${id},${names},${utcText(timestamp)},${qos},${retain},${properties},${payload}\r\n`;
+    return `${id},${names},${utcText(timestamp)},${qos},${retain},${properties},${payload},${row.kind ?? ''}\r\n`;
   };
 }
 

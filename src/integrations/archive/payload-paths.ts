@@ -1,6 +1,6 @@
 /** Finds the readings in payloads by their paths, such as `.axes[0].speed`. A payload that is one value has the path `.`. */
 import { jsonOf } from '../../common/base/json.js';
-import { readingOf, repaired } from './readings.js';
+import { isSwitch, readingOf, repaired } from './readings.js';
 
 /** A chart knows this many readings, objects and arrays. Once it has met more, it looks only at those that it knows. */
 export const FIELDS_MAX = 1000;
@@ -13,6 +13,8 @@ const STEP = /\.([\p{L}_][\p{L}\d_-]*)|\[(\d+|"(?:[^"\\]|\\.)*")\]/guy;
 
 /** An index of an array, or a key of an object. */
 type Step = number | string;
+
+type OnReading = (path: string, reading: number, isSwitch: boolean) => void;
 
 interface Field {
   readonly path: string;
@@ -35,12 +37,12 @@ export class ReadingFinder {
   hasMore = false;
   private readonly root: Field = { path: '', depth: 0, inner: new Map() };
   private readonly steps: readonly Step[] | undefined;
-  private readonly onReading: (path: string, reading: number) => void;
+  private readonly onReading: OnReading;
   private readonly path: string | undefined;
   private fields = 0;
 
   /** With a valid `path`, it finds only that reading. */
-  constructor(path: string | undefined, onReading: (path: string, reading: number) => void) {
+  constructor(path: string | undefined, onReading: OnReading) {
     this.path = path;
     this.steps = path === undefined ? undefined : stepsOf(path);
     this.onReading = onReading;
@@ -51,14 +53,17 @@ export class ReadingFinder {
     const text = repaired(payload.toString());
     const value = /^\s*[[{"]/.test(text) ? jsonOf(text) : text;
     if (this.steps === undefined) return this.visit(this.root, value);
-    const reading = readingOf(this.steps.reduce(innerOf, value));
-    if (reading !== undefined) this.onReading(this.path!, reading);
+    this.report(this.path!, this.steps.reduce(innerOf, value));
+  }
+
+  private report(path: string, value: unknown): void {
+    const reading = readingOf(value);
+    if (reading !== undefined) this.onReading(path, reading, isSwitch(value));
   }
 
   private visit(field: Field, value: unknown): void {
     if (!isContainer(value)) {
-      const reading = readingOf(value);
-      if (reading !== undefined) this.onReading(field.path || '.', reading);
+      this.report(field.path || '.', value);
     } else if (this.hasMore && this.fields === FIELDS_MAX) {
       for (const [step, known] of field.inner) this.visit(known, innerOf(value, step));
     } else {

@@ -17,6 +17,11 @@ export function repaired(payload: string): string {
   return text.replace(STRING_OR_NOT_FINITE, found => (found.startsWith('"') ? found : 'null'));
 }
 
+/** Returns whether a value is a word that counts as 1 or 0. */
+export function isSwitch(value: unknown): boolean {
+  return typeof value === 'boolean' || (typeof value === 'string' && SWITCH.test(value));
+}
+
 /** Numbers in quotes count, because many devices send them so. `true` and `ON` are 1, and `false` and `OFF` are 0. */
 export function readingOf(value: unknown): number | undefined {
   if (typeof value === 'boolean') return Number(value);

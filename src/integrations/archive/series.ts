@@ -21,11 +21,15 @@ export interface Series {
   readonly points: readonly Point[];
   /** The number of messages with this reading. */
   readonly messages: number;
+  /** True if a reading was a word such as `ON`. */
+  readonly hasSwitch: boolean;
 }
 
 /** The chart of some messages. Each series has all their readings with its path. */
 export interface Chart {
   readonly messages: number;
+  /** The number of wills among the messages. A will is written at the CONNECT, so it is no reading of its time. */
+  readonly wills: number;
   readonly series: readonly Series[];
   /** The paths of all readings, with or without a series. */
   readonly paths: readonly string[];
@@ -43,6 +47,7 @@ interface Bucket {
  */
 class Line {
   messages = 0;
+  hasSwitch = false;
   private readonly bucketsMax: number;
   private buckets = new Map<number, Bucket>();
   private widthMs = 1;
@@ -91,6 +96,7 @@ export class Downsampler {
   /** A path that has no series has no line. */
   private readonly byPath = new Map<string, Line | undefined>();
   private messages = 0;
+  private wills = 0;
   private timestamp = 0;
   private hasMorePaths = false;
   /** True once a chart has been added that may have left out series, so that a new path could lack its values. */
@@ -98,30 +104,35 @@ export class Downsampler {
 
   constructor(query: SeriesQuery) {
     this.query = query;
-    this.finder = new ReadingFinder(query.path, (path, reading) => {
+    this.finder = new ReadingFinder(query.path, (path, reading, isSwitch) => {
       const line = this.lineOf(path);
       if (line === undefined) return;
       line.add([this.timestamp, reading]);
       line.messages++;
+      line.hasSwitch ||= isSwitch;
     });
   }
 
-  addPayload(timestamp: number, payload: Buffer): void {
+  addPayload(timestamp: number, payload: Buffer, isWill = false): void {
     this.messages++;
     this.timestamp = timestamp;
-    this.finder.read(payload);
+    if (isWill) this.wills++;
+    else this.finder.read(payload);
   }
 
   /** A series that the other chart may have left out is dropped, because it would lack values without a gap. */
-  addChart({ messages, series, paths, hasMorePaths }: Chart): void {
+  addChart({ messages, wills = 0, series, paths, hasMorePaths }: Chart): void {
     const { byPath } = this;
     this.messages += messages;
+    // The charts of 0.13.0 have neither `wills` nor `hasSwitch`.
+    this.wills += wills;
     this.hasMorePaths ||= hasMorePaths;
     for (const one of series) {
       const line = this.lineOf(one.path);
       if (line === undefined) continue;
       for (const point of one.points) line.add(point);
       line.messages += one.messages;
+      if (one.hasSwitch) line.hasSwitch = true;
     }
     if (series.length < SERIES_MAX && !hasMorePaths) return;
     this.isClosed = true;
@@ -131,12 +142,14 @@ export class Downsampler {
   }
 
   get chart(): Chart {
-    const { messages, byPath } = this;
+    const { messages, wills, byPath } = this;
     const series = [...byPath].flatMap(([path, line]) =>
-      line === undefined ? [] : { path, points: line.points, messages: line.messages },
+      line === undefined
+        ? []
+        : { path, points: line.points, messages: line.messages, hasSwitch: line.hasSwitch },
     );
     const hasMorePaths = this.hasMorePaths || this.finder.hasMore;
-    return { messages, series, paths: [...byPath.keys()], hasMorePaths };
+    return { messages, wills, series, paths: [...byPath.keys()], hasMorePaths };
   }
 
   private lineOf(path: string): Line | undefined {

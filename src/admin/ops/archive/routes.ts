@@ -126,11 +126,13 @@ const chart = model('ArchiveSeries', {
   fromMs: time,
   toMs: time,
   messages: z.number().describe('The number of messages in the range, with or without numbers.'),
+  wills: z.number().describe('The number of wills among them, which no series has.'),
   series: z.array(
     z.object({
       path: z.string(),
       points: z.array(z.tuple([time, z.number()])).describe('The last point is the last value.'),
       messages: z.number().describe('The number of messages that have this number.'),
+      hasSwitch: z.boolean().describe('True if a value was ON, OFF, true or false.'),
     }),
   ),
   paths: texts.describe('The paths of the numbers in these messages, also of those without a series.'),

@@ -81,7 +81,8 @@ export class Search {
     const rest = await readPart(candidates, serialMax, file => {
       for (const start of this.load(files, file, { filter, clientId }, damaged)) {
         const { timestamp } = view.read(start);
-        if (timestamp >= fromMs && timestamp < toMs) sampler.addPayload(timestamp, view.payload);
+        if (timestamp >= fromMs && timestamp < toMs)
+          sampler.addPayload(timestamp, view.payload, view.kind === 'will');
       }
     });
     return { ...sampler.chart, rest };

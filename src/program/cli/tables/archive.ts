@@ -56,7 +56,7 @@ export function archivedText({ items, gaps, notes = [] }: MessagePage): string {
     localText(message.timestamp),
     message.topic,
     String(message.qos),
-    message.clientid ?? '(API)',
+    `${message.clientid ?? '(API)'}${message.kind === 'will' ? ' (last will)' : ''}`,
     previewOf(message),
   ]);
   return alignedTable([['TIME', 'TOPIC', 'QOS', 'FROM', 'PAYLOAD'], ...rows], new Set(), NAME_MAX);

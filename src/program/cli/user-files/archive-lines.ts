@@ -6,6 +6,7 @@
 import { isUtf8 } from 'node:buffer';
 import { utcText } from '../../../common/base/io/date-text.js';
 import { UUID_BYTES } from '../../../common/base/uuid.js';
+import { MESSAGE_KINDS, type MessageKind } from '../../../integrations/archive/archive.js';
 import {
   type ExportRow,
   type Formatter,
@@ -37,7 +38,7 @@ interface Layout {
   readonly beforeTime: Buffer;
   /** The texts from the timestamp to the payload, by the QoS and the RETAIN flag. */
   readonly beforePayload: readonly Buffer[];
-  readonly end: Buffer;
+  readonly ends: ReadonlyMap<MessageKind | undefined, Buffer>;
 }
 
 function layoutOf(format: TextFormat, tenantText: string): Layout {
@@ -56,7 +57,12 @@ function layoutOf(format: TextFormat, tenantText: string): Layout {
         either(`Z,${qos},${retain},"{}",`, `,"qos":${qos},"retain":${retain},"properties":{},"payload":`),
       ),
     ),
-    end: either(',plain\r\n', ',"encoding":"plain"}\n'),
+    ends: new Map(
+      [undefined, ...MESSAGE_KINDS].map(kind => [
+        kind,
+        either(`,plain,${kind ?? ''}\r\n`, `,"encoding":"plain","kind":${JSON.stringify(kind ?? null)}}\n`),
+      ]),
+    ),
   };
 }
 
@@ -114,7 +120,7 @@ export class LineBuffer {
     if (!this.putTime(view.timestamp)) return false;
     this.put(layout.beforePayload[2 * view.qos + Number(view.retain)]!);
     if (!this.putQuoted(source, payloadStart, end)) return false;
-    this.put(layout.end);
+    this.put(layout.ends.get(view.kind)!);
     return true;
   }
 
@@ -190,6 +196,7 @@ function rowAt(view: RecordView): ExportRow {
     timestamp: view.timestamp,
     qos: view.qos,
     retain: view.retain,
+    kind: view.kind,
     propertiesJson: view.propertiesJson,
     payloadText: isUtf8(payload) ? payload.toString() : undefined,
     get payloadBase64() {

@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { utcText } from '../../../../src/common/base/io/date-text.js';
-import type { ArchivedMessage } from '../../../../src/integrations/archive/archive.js';
+import { type ArchivedMessage, MESSAGE_KINDS } from '../../../../src/integrations/archive/archive.js';
 import { formatterOf, rowOf, TEXT_FORMATS } from '../../../../src/integrations/archive/export.js';
 import { positionOf } from '../../../../src/integrations/archive/slices.js';
 import { pageWriterOf } from '../../../../src/program/cli/user-files/archive-formats.js';
@@ -62,6 +62,17 @@ it.each(['a;=1+1;b', 'a\n-1+A1', '1;-2*3'])('CSV has the payload %j in Base64', 
   expect(exported('csv', messageOf('', payload))).toContain(`,"${btoa(payload)}",base64`);
 });
 
+it.each(['will', undefined] as const)(
+  'the kind %s follows the fields of 0.13.0, which keep their places',
+  kind => {
+    const message = { ...messageOf('', 'gone'), kind };
+    const names = 'id,tenant,topic,clientid,username,timestamp,qos,retain,properties,payload,encoding,kind';
+    const [csv, json] = [csvRecords(exported('csv', message))[0]!, JSON.parse(exported('ndjson', message))];
+    expect([Object.keys(csv).join(), Object.keys(json).join()]).toEqual([names, names]);
+    expect([csv.kind, json.kind]).toEqual([kind ?? '', kind ?? null]);
+  },
+);
+
 const plainTexts = fc.string({ unit: fc.constantFrom(...'aaa1{"",\' =-;\\\x7f\x85°＝😀'), maxLength: 4 });
 const simpleMessages = fc
   .tuple(
@@ -71,8 +82,9 @@ const simpleMessages = fc
     fc.nat(2),
     fc.boolean(),
     fc.oneof(fc.nat(2100), fc.constant(TIMESTAMP)),
+    fc.constantFrom(undefined, ...MESSAGE_KINDS),
   )
-  .map(([name, user, payload, qos, retain, timestamp]) => ({
+  .map(([name, user, payload, qos, retain, timestamp, kind]) => ({
     ...messageOf(name, payload),
     id: `${positionOf(timestamp).slice(0, -4)}9afe`,
     username: user || null,
@@ -80,6 +92,7 @@ const simpleMessages = fc
     qos,
     retain,
     timestamp,
+    kind,
   }));
 
 it.each(TEXT_FORMATS)('the command and the dashboard write the same %s', async format => {

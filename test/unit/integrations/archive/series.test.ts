@@ -1,7 +1,7 @@
 import * as fc from 'fast-check';
 import { expect, it } from 'vitest';
 import { stepsOf } from '../../../../src/integrations/archive/payload-paths.js';
-import { Downsampler, type SeriesQuery } from '../../../../src/integrations/archive/series.js';
+import { type Chart, Downsampler, type SeriesQuery } from '../../../../src/integrations/archive/series.js';
 
 const QUERY = { tenant: 'default', topic: 't', fromMs: 0, toMs: 10_000, buckets: 10 };
 
@@ -24,6 +24,21 @@ it('keeps a single peak, a single dip and the last value, also when the parts of
     99, -99, 60, -3.25, 53,
   ]);
   expect(messages).toBe(QUERY.toMs);
+});
+
+it('counts wills without drawing them, and knows which series had words, also beside a node of 0.13.0', () => {
+  const [node, merged] = [new Downsampler(QUERY), new Downsampler(QUERY)];
+  node.addPayload(1, Buffer.from('{"level":1,"pump":"ON","door":false}'));
+  node.addPayload(2, Buffer.from('{"level":-99}'), true);
+  merged.addChart(node.chart);
+  const series = [{ path: '.level', points: [[3, 0]], messages: 1 }];
+  merged.addChart({ messages: 1, series, paths: ['.level'], hasMorePaths: false } as unknown as Chart);
+  expect(merged.chart).toMatchObject({
+    messages: 3,
+    wills: 1,
+    series: [{ messages: 2, hasSwitch: false }, { hasSwitch: true }, { hasSwitch: true }],
+  });
+  expect(merged.chart.series[0].points.map(([, value]) => value)).toEqual([1, 0]);
 });
 
 it('keeps every point of a short recording in a long range', () => {

@@ -122,6 +122,7 @@ describe('shoalmq archive', () => {
       properties: {},
       payload: 'nul\0\u001b[2J',
       encoding: 'plain',
+      kind: 'publish',
     });
     expect(stderr).toMatch(
       /note: .* only these topics were recorded: -plant\/#\n.*exported 10 messages.*during the gaps/,
@@ -220,6 +221,14 @@ describe('shoalmq archive', () => {
       code: 1,
       stderr: expect.stringMatching(/the tenant default records nothing.*--tenant: acme/s),
     });
+  });
+
+  it('marks a will in the list and in an export', async () => {
+    await run('on will');
+    const will = { topic: 'will', payload: 'gone', qos: 1 } as const;
+    (await connect(broker, { version: 5, clientId: 'pump', will })).drop();
+    await eventually(async () => expect((await run('list will')).stdout).toMatch(/pump \(last will\) +gone/));
+    expect(csvRecords((await run('export will --format csv')).stdout)).toMatchObject([{ kind: 'will' }]);
   });
 });
 

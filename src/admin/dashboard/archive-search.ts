@@ -8,8 +8,10 @@ import { fixRange } from '../../integrations/archive/ranges.js';
 import type { Order } from '../../integrations/archive/slices.js';
 import type { InputOf, ResultOf } from '../api/calls.js';
 import { type Loaded, NEVER, reloadPage, useLoadWith } from './loading.js';
+import { currentPlace, cursorsOf, type Params, turnPage } from './location.js';
 import { read } from './requests.js';
 import { useOneTenant, useSession } from './session.js';
+import { timeForAddress } from './values/times.js';
 
 /** A node that does not answer delays a page by this time. */
 const PAGE_WAIT_MS = 5_000;
@@ -65,20 +67,28 @@ export function conditionsOf({ filter, clientId, from, to, order }: Conditions):
   return { filter, clientId, from, to, order };
 }
 
-/** Names the list of a search in the browser's history. */
+/** Names the list of a search. */
 export function listOf(search: FixedSearch): string {
   return JSON.stringify(['archive', search]);
 }
 
-/**
- * Fixes the range of a search by the node's clock, and again with the page's data. Back and the browser's reload return to a later page
- * of the list together with the range of that page.
- */
+/** Returns the parameter with which the address of a later page keeps the range of its search. */
+export function rangeParamOf({ range, nowMs }: FixedSearch): Params {
+  return { range: [range.fromMs, range.toMs, nowMs].join('-') };
+}
+
+/** Returns the search of the later page that the address names, if it names one. */
+function searchInAddress(search: ArchiveSearch): FixedSearch | undefined {
+  const [fromMs = 0, toMs = 0, nowMs = 0] = currentPlace().params.range?.split('-').map(Number) ?? [];
+  const fixed = { ...search, range: { fromMs, toMs }, nowMs };
+  return cursorsOf(listOf(fixed)).length > 0 ? fixed : undefined;
+}
+
+/** Fixes the range of a search by the node's clock, and again with the page's data. */
 export function useFixedSearch(search: ArchiveSearch): Loaded<FixedSearch> {
-  const key = JSON.stringify(['search', search]);
-  const loaded = useLoadWith<FixedSearch>(key, NEVER, async (signal, { isRepeated }) => {
-    const kept: FixedSearch | undefined = history.state?.[key];
-    if (!isRepeated && kept !== undefined && history.state[listOf(kept)]?.length > 0) return kept;
+  // The session changes with the address.
+  useSession();
+  const loaded = useLoadWith<FixedSearch>(JSON.stringify(search), NEVER, async (signal, { isRepeated }) => {
     const [from, to] = [search.from, search.to].map(text => (text ? parseTime(text) : undefined));
     const archive = await readArchive(search.tenant, signal);
     const { nowMs } = archive;
@@ -87,28 +97,22 @@ export function useFixedSearch(search: ArchiveSearch): Loaded<FixedSearch> {
       throw new Error(
         `"From" must be earlier than ${range.toMs < nowMs ? '"To"' : `now, which is ${localText(nowMs)} on the node`}`,
       );
-    const fixed = { ...search, range, nowMs };
-    if (!signal.aborted) history.replaceState({ ...history.state, [key]: fixed }, '');
-    return fixed;
+    if (isRepeated && !signal.aborted) turnPage({ range: undefined });
+    return { ...search, range, nowMs };
   });
   // The results of the previous search must not pass for those of one that has failed.
-  const data = loaded.error ? undefined : loaded.data;
+  const data = loaded.error ? undefined : (searchInAddress(search) ?? loaded.data);
   return { data, error: loaded.error, atMs: data?.nowMs, reload: reloadPage };
 }
 
 /** Returns the conditions for a range, widened to whole seconds. */
 export function timesOf({ fromMs, toMs }: TimeRange): Conditions {
-  const [from, to] = [Math.floor(fromMs / 1000), Math.ceil(toMs / 1000)].map(seconds => {
-    const text = localText(seconds * 1000);
-    try {
-      parseTime(text);
-      return text;
-    } catch {
-      // The local time occurs twice, because the clocks were set back.
-      return utcText(seconds * 1000);
-    }
-  });
-  return { from, to };
+  return { from: utcText(Math.floor(fromMs / 1000) * 1000), to: utcText(Math.ceil(toMs / 1000) * 1000) };
+}
+
+/** Returns the conditions as the address has them. */
+export function forAddress(conditions: Conditions): Conditions {
+  return { ...conditions, from: timeForAddress(conditions.from), to: timeForAddress(conditions.to) };
 }
 
 /** Returns the conditions for the time from 18:00 yesterday to 08:00 today. */
@@ -132,6 +136,6 @@ export function useSearchPlace(tenant: string) {
   const { number } = useSession().params;
   return (conditions: Conditions) => ({
     to: isChosen ? 'archive' : 'tenant-archive',
-    params: { ...conditions, number, of: isChosen ? undefined : tenant },
+    params: { ...forAddress(conditions), number, of: isChosen ? undefined : tenant },
   });
 }

@@ -10,6 +10,7 @@
  * | widgets/ | tables, forms, charts and payloads, which the pages share |
  * | values/ | JSON, bytes, units and the tree of live topics. These files need no browser, and have unit tests |
  * | requests.ts, loading.ts, tracing.ts | calls of the API; hooks that load, refresh and page; the hook that follows a trace |
+ * | live.ts | renders live data a few times a second, whatever its rate |
  * | editing.ts | holds back a page's refreshes while a dialog is open |
  * | archive-search.ts | the conditions of a search in the archive, and its requests |
  * | location.ts | the page and its parameters, kept in the address after `#` |
@@ -21,9 +22,11 @@
  *   characters visible, so that one name cannot pass for another.
  * - The parameter `tenant` of the address is the operator's choice, and every link keeps it. A link to an item names
  *   the item's tenant in another parameter. A dialog names the tenant that it will change.
- * - The address has all conditions of a page. Its fields, links, charts and exports are derived from it.
+ * - The address has all conditions of a page, with dates in UTC, and the page of each list. Fields, links, charts and exports
+ *   are derived from it.
  * - Each change reloads all data of the page. Data that is not refreshed every few seconds says when it was read.
  * - Data that could not be refreshed is marked as old, and the state of health is then red.
+ * - A payload is downloaded under a type and a name that no browser renders.
  * - Nothing is loaded from another origin, and the content security policy forbids inline scripts and styles.
  * - A page that is hidden asks the node for nothing, except for a trace that runs.
  * - Every list that grows has a bound, and every empty list says what to do next.

@@ -1,13 +1,20 @@
 import { useContext, useEffect, useRef, useState } from 'preact/hooks';
 import type { InputOf, ItemOf, ListName, Pages, ResultOf, RouteName } from '../api/calls.js';
 import { BehindDialogs, waitsForEditing } from './editing.js';
+import { cursorsOf, type Params, setCursors } from './location.js';
 import { onChange, type RequestError, read, readList } from './requests.js';
+import { useSession } from './session.js';
 
 export const REFRESH_MS = 3_000;
 /** The refresh interval of data that only `reloadPage` loads again, because it is costly or hardly changes. */
 export const NEVER = Number.POSITIVE_INFINITY;
 /** The refresh interval of data that cannot change, such as the messages of a past time. */
 export const FIXED = Number.MAX_VALUE;
+
+/** The refresh interval of data whose cost grows with the cluster. Reading it takes a twentieth of the time at most. */
+export const PACED = (tookMs: number) => Math.max(REFRESH_MS, 20 * tookMs);
+
+type Refresh = number | typeof PACED;
 
 const reloads = new Set<() => void>();
 
@@ -32,7 +39,7 @@ export interface Loaded<T> {
 export function useLoad<Name extends RouteName>(
   name: Name,
   input: InputOf<Name> | undefined,
-  refreshMs = REFRESH_MS,
+  refreshMs: Refresh = REFRESH_MS,
 ): Loaded<ResultOf<Name>> {
   const key = input === undefined ? undefined : JSON.stringify([name, input]);
   return useLoadWith(key, refreshMs, signal => read(name, input!, signal));
@@ -44,7 +51,7 @@ export function useLoad<Name extends RouteName>(
  */
 export function useLoadWith<T>(
   key: string | undefined,
-  refreshMs: number,
+  refreshMs: Refresh,
   fetchData: (signal: AbortSignal, progress: { isRepeated: boolean; show(part: T): void }) => Promise<T>,
 ): Loaded<T> {
   const [state, setState] = useState<Omit<Loaded<T>, 'reload'> & { key?: string }>({});
@@ -61,6 +68,7 @@ export function useLoadWith<T>(
     const isHeld = () => isBehindDialogs && shownKey.current === key && waitsForEditing(load, signal);
     const show = (data: T) => void (signal.aborted || setState({ key, data, atMs: Date.now() }));
     const load = async (): Promise<void> => {
+      const beganMs = performance.now();
       try {
         const data = await fetchData(signal, { isRepeated: shownKey.current === key, show });
         if (isHeld()) return;
@@ -71,8 +79,9 @@ export function useLoadWith<T>(
         if (isGone && isHeld()) return;
         if (!signal.aborted) setState(old => ({ ...(old.key === key && !isGone && old), key, error }));
       }
-      if (!signal.aborted && refreshMs < FIXED)
-        timer = window.setTimeout(() => whenVisible(load, signal), refreshMs);
+      const pauseMs = typeof refreshMs === 'number' ? refreshMs : refreshMs(performance.now() - beganMs);
+      if (!signal.aborted && pauseMs < FIXED)
+        timer = window.setTimeout(() => whenVisible(load, signal), pauseMs);
     };
     void load();
     if (refreshMs !== FIXED) reloads.add(reload);
@@ -84,7 +93,7 @@ export function useLoadWith<T>(
   }, [key, round]);
   return {
     ...(state.key === key && state),
-    isCurrent: refreshMs <= REFRESH_MS || refreshMs === FIXED,
+    isCurrent: typeof refreshMs === 'number' && (refreshMs <= REFRESH_MS || refreshMs === FIXED),
     reload,
   };
 }
@@ -102,33 +111,34 @@ export interface Paged<T, Page extends Pages<T> = Pages<T>> extends Loaded<Page>
   readonly previous: (() => void) | undefined;
 }
 
-/** Loads one page of a list at a time. The browser's history keeps the place, so Back and a reload return to it. */
+/** Loads one page of a list at a time. The address names the page. */
 export function usePages<Name extends ListName>(
   name: Name,
   input: InputOf<Name>,
   limit: number,
-  refreshMs = REFRESH_MS,
+  refreshMs: Refresh = REFRESH_MS,
 ): Paged<ItemOf<Name>> {
   return usePagesWith(JSON.stringify([name, input]), limit, refreshMs, (cursor, signal) =>
     readList(name, { ...input, limit, cursor }, signal),
   );
 }
 
-/** Like `usePages`, for a list whose pages have further fields. It begins anew when `list` changes. */
+/**
+ * Like `usePages`, for a list whose pages have further fields. It begins anew when `list` changes. The address of a later page
+ * also has the parameters `fixed`.
+ */
 export function usePagesWith<Page extends Pages<unknown>>(
   list: string,
   limit: number,
-  refreshMs: number,
+  refreshMs: Refresh,
   readPage: (cursor: string | undefined, signal: AbortSignal) => Promise<Page>,
+  fixed: Params = {},
 ): Paged<Page['items'][number], Page> {
-  const [trail, setTrail] = useState<{ list: string; cursors: readonly string[] } | undefined>(undefined);
-  const cursors: readonly string[] = trail?.list === list ? trail.cursors : (history.state?.[list] ?? []);
-  // A link within the page makes a new entry in the history, which must have the place too.
-  useEffect(() => {
-    if (String(history.state?.[list] ?? []) !== String(cursors))
-      history.replaceState({ ...history.state, [list]: cursors }, '');
-    if (trail?.list !== list) setTrail({ list, cursors });
-  });
+  // The session changes with the address.
+  useSession();
+  const cursors = cursorsOf(list);
+  const turnTo = (others: readonly string[]) => setCursors(list, others, fixed);
+  useEffect(() => () => void (cursorsOf(list).length > 0 && turnTo([])), [list]);
   const loaded = useLoadWith(list + (cursors.at(-1) ?? ''), refreshMs, signal =>
     readPage(cursors.at(-1), signal),
   );
@@ -138,12 +148,12 @@ export function usePagesWith<Page extends Pages<unknown>>(
   useEffect(() => {
     if (loaded.data?.items.length) filledCursor.current = cursors.at(-1);
     else if (loaded.data && !cursor && cursors.length > 0 && filledCursor.current === cursors.at(-1))
-      setTrail({ list, cursors: cursors.slice(0, -1) });
+      turnTo(cursors.slice(0, -1));
   }, [loaded.data]);
   return {
     ...loaded,
     skipped: cursors.length * limit,
-    next: cursor === undefined ? undefined : () => setTrail({ list, cursors: [...cursors, cursor] }),
-    previous: cursors.length === 0 ? undefined : () => setTrail({ list, cursors: cursors.slice(0, -1) }),
+    next: cursor === undefined ? undefined : () => turnTo([...cursors, cursor]),
+    previous: cursors.length === 0 ? undefined : () => turnTo(cursors.slice(0, -1)),
   };
 }

@@ -29,11 +29,34 @@ export function linkWith(params: Params): string {
 export function refine(params: Params, isTyping = false): void {
   const oldURL = location.href;
   if (!isTyping) return location.assign(linkWith(params));
-  history.replaceState(history.state, '', linkWith(params));
+  history.replaceState(null, '', linkWith(params));
   dispatchEvent(new HashChangeEvent('hashchange', { oldURL }));
 }
 
-function currentPlace(): Place {
+/** Changes parameters that only say which page of a list is shown. That adds nothing to the history, and keeps all edits. */
+export function turnPage(params: Params): void {
+  history.replaceState(null, '', linkWith(params));
+  dispatchEvent(new Event('pageturn'));
+}
+
+/** A page can have several lists, and a cursor fits only the conditions of its list. The name is therefore a hash of those. */
+function pageParamOf(list: string): string {
+  const hash = [...list].reduce((sum, one) => (Math.imul(sum, 31) + one.codePointAt(0)!) >>> 0, 0);
+  return `page-${hash.toString(36)}`;
+}
+
+/** Returns the cursors that lead to the page of a list that the address names. No cursor has a dot. */
+export function cursorsOf(list: string): string[] {
+  return currentPlace().params[pageParamOf(list)]?.split('.') ?? [];
+}
+
+/** The address has the parameters `fixed` only together with a cursor. */
+export function setCursors(list: string, cursors: readonly string[], fixed: Params): void {
+  const others = Object.entries(fixed).map(([name, value]) => [name, cursors.length > 0 ? value : undefined]);
+  turnPage({ ...Object.fromEntries(others), [pageParamOf(list)]: cursors.join('.') });
+}
+
+export function currentPlace(): Place {
   const [, page = '', query = ''] = /^#\/([^?]*)\??(.*)$/s.exec(location.hash) ?? [];
   const given = [...new URLSearchParams(query)].filter(([, value]) => value !== '');
   return { page, params: Object.fromEntries(given) };
@@ -63,8 +86,10 @@ export function usePlace(): Place {
         history.pushState(null, '', oldURL);
       else setPlace(currentPlace());
     };
-    addEventListener('hashchange', update);
-    return () => removeEventListener('hashchange', update);
+    const ended = new AbortController();
+    addEventListener('hashchange', update, { signal: ended.signal });
+    addEventListener('pageturn', () => setPlace(old => ({ ...old })), { signal: ended.signal });
+    return () => ended.abort();
   }, []);
   return place;
 }

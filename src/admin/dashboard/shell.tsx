@@ -3,13 +3,13 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import type { Caller } from '../control/route.js';
 import { BehindDialogs } from './editing.js';
 import { useLoad } from './loading.js';
-import { linkTo, usePlace } from './location.js';
+import { linkTo, refine, usePlace } from './location.js';
 import { MENU, type MenuEntry } from './menu.js';
 import { logOut } from './requests.js';
 import { SessionContext, seesCluster, useSession } from './session.js';
 import { forgetAccount } from './sign-on.js';
 import { HealthBadge } from './widgets/health.js';
-import { Empty, Link, SmallButton } from './widgets/layout.js';
+import { Empty, Link, Name, Notice, SmallButton } from './widgets/layout.js';
 import { TenantChoice } from './widgets/tenant-choice.js';
 import { Toast } from './widgets/toast.js';
 
@@ -26,6 +26,11 @@ export function Shell({ caller }: { readonly caller: Caller }): VNode {
   const View = isItem ? entry!.item!.View : entry?.View;
   const tenant = caller.tenant ?? params.tenant;
   const health = useLoad('GET /api/v1/status', seesCluster(caller) ? {} : undefined);
+  const named = params.of ?? params.tenant ?? tenant;
+  // To a colleague with another key, an address without the tenant would mean another one.
+  useEffect(() => {
+    if (caller.tenant !== undefined && params.tenant === undefined) refine({ tenant }, true);
+  }, [params]);
   const main = useRef<HTMLElement>(null);
   useEffect(() => {
     document.title = `${entry?.title ?? 'Not found'} · ShoalMQ`;
@@ -46,6 +51,12 @@ export function Shell({ caller }: { readonly caller: Caller }): VNode {
           {seesCluster(caller) && page !== '' && <HealthBadge />}
         </header>
         <main ref={main} tabIndex={-1}>
+          {caller.tenant !== undefined && named !== tenant && (
+            <Notice tone="warn">
+              This address is about the tenant <Name text={named!} />, but your key sees only{' '}
+              <Name text={caller.tenant} />.
+            </Notice>
+          )}
           {View ? (
             <BehindDialogs.Provider value={true}>
               <View key={tenant} params={params} />

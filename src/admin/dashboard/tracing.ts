@@ -1,22 +1,25 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
+import { WILL_DETAIL } from '../../common/contract/trace.js';
 import type { InputOf, ResultOf } from '../api/calls.js';
+import { type Live, useLiveRendering } from './live.js';
 import { whenVisible } from './loading.js';
 import { messageOf, stream } from './requests.js';
 
 export type TraceEvent = ResultOf<'GET /api/v1/trace'>;
 
-export interface Tracing {
-  readonly state: 'starting' | 'running' | 'stopped';
+export function isWill({ detail }: TraceEvent): boolean {
+  return detail === WILL_DETAIL;
+}
+
+export interface Tracing extends Live {
   /** The reason for the stop, unless the operator or the trace's duration caused it. */
   readonly problem?: string;
   /** The number of times that the trace has begun anew. */
   readonly round: number;
-  restart(): void;
-  stop(): void;
 }
 
-/** The events of a trace are rendered this often at most. */
-const RENDER_MS = 200;
+/** Setting the same object again renders nothing. */
+const RUNNING = { state: 'running' } as const;
 
 /**
  * A browser opens six connections to one port, for all its tabs together, and each trace holds one. Older traces therefore
@@ -45,12 +48,12 @@ function shareConnections(signal: AbortSignal, onDisplaced: () => void): void {
 }
 
 /**
- * Runs a trace unless `input` is undefined, and passes its events to `onEvents` in batches. With `renews`, a new trace
- * follows each that has run for its time, as soon as the page is visible.
+ * Runs a trace unless `input` is undefined, and passes its events to `onEvent`. The page is rendered soon afterwards. With
+ * `renews`, a new trace follows each that has run for its time, as soon as the page is visible.
  */
 export function useTrace(
   input: InputOf<'GET /api/v1/trace'> | undefined,
-  onEvents: (events: readonly TraceEvent[]) => void,
+  onEvent: (event: TraceEvent) => void,
   renews = false,
 ): Tracing {
   const [status, setStatus] = useState<Pick<Tracing, 'state' | 'problem'>>({
@@ -58,6 +61,7 @@ export function useTrace(
   });
   const [round, setRound] = useState(0);
   const stop = useRef<(problem?: string) => void>(() => undefined);
+  const renderSoon = useLiveRendering();
   const restart = () => setRound(count => count + 1);
   useEffect(() => {
     if (input === undefined) return setStatus({ state: 'stopped' });
@@ -69,9 +73,9 @@ export function useTrace(
     const follow = async () => {
       for await (const events of stream('GET /api/v1/trace', input, ended.signal)) {
         if (ended.signal.aborted) return;
-        setStatus({ state: 'running' });
-        onEvents(events);
-        await new Promise(resolve => setTimeout(resolve, RENDER_MS));
+        setStatus(RUNNING);
+        for (const event of events) onEvent(event);
+        renderSoon();
       }
       if (renews && !ended.signal.aborted) whenVisible(restart, replaced.signal);
     };

@@ -5,6 +5,8 @@ export const TRACE_SECONDS_DEFAULT = 600;
 export const TRACE_SECONDS_MAX = 3_600;
 /** Longer texts are cut off, which bounds the size of an event. */
 export const TEXT_LENGTH_MAX = 1_024;
+/** The `detail` of the event with which a will enters the broker. */
+export const WILL_DETAIL = 'a will';
 
 /** Selects the events of a trace. An event has to meet all conditions that are defined. */
 export interface TraceFilter {

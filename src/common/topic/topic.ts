@@ -184,8 +184,8 @@ function checkTopicFilter(text: string, limits: TopicLimits = DEFAULT_TOPIC_LIMI
 }
 
 const LONE_SURROGATE = /\p{Surrogate}/u;
-/** This scratch memory is used within one synchronous call only. */
-const TEXT = new TextScratch();
+/** This scratch memory is used within one synchronous call only. The annotation keeps it out of the dashboard, which has no `Buffer`. */
+const TEXT = /* @__PURE__ */ new TextScratch();
 
 function checkText(text: string, limits: TopicLimits, errorOf: typeof topicNameError): TopicCheck {
   if (text.length > PROTOCOL_BYTES_MAX) return invalid(TOPIC_ERROR.tooLong);

@@ -124,7 +124,7 @@ export class Downsampler {
   addChart({ messages, wills = 0, series, paths, hasMorePaths }: Chart): void {
     const { byPath } = this;
     this.messages += messages;
-    // The charts of 0.13.0 have neither `wills` nor `hasSwitch`.
+    // The chart of an earlier release has neither `wills` nor `hasSwitch`.
     this.wills += wills;
     this.hasMorePaths ||= hasMorePaths;
     for (const one of series) {

@@ -12,10 +12,11 @@ import { connect, cutAllClients, sleep } from '../../support/e2e/client/client.j
 import { ClusterHost, expectReplicated, expectWhole, startAll } from '../../support/e2e/cluster-host.js';
 import { DEADLINE_MS, eventually } from '../../support/e2e/deadline.js';
 import { MachineClocks } from '../../support/e2e/machine-clocks.js';
-import { QUIET } from '../../support/long/browser.js';
+import { downloadOf, QUIET } from '../../support/long/browser.js';
 import { clickThrough, exportedPayloads, type Fields } from '../../support/long/clicks.js';
 import { findProgram, lacksProgram } from '../../support/requirements.js';
 import { cases, randomFor } from '../../support/seed.js';
+import { csvRecords } from '../../support/unit/program/cli/exported.js';
 
 const HOUR_MS = 3_600_000;
 /** The ledger has a burst of messages at each full hour of age. A search begins and ends between two of them. */
@@ -346,6 +347,141 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])(
       await sees('1 to 25');
       await sees(new RegExp(`^${ledger.at(-1)!.payload}$`));
       await picture('list');
+    });
+
+    it('gives a colleague in another time zone the same period and page', async () => {
+      const shown = async () => {
+        await page.locator('.preview').first().waitFor();
+        return page.locator('.preview').allTextContents();
+      };
+      const expectSameInOtherZone = async () => {
+        const [payloads, address] = [await shown(), page.url()];
+        await burst(0, 1);
+        await openPage('America/Phoenix');
+        await page.goto(address);
+        await shows('.preview', payloads);
+      };
+      const dateOf = (ageHours: number) => new Date(Math.floor(Date.now() / 60_000 - ageHours * 60) * 60_000);
+      const local = (date: Date, timeZone: string) => date.toLocaleString('sv-SE', { timeZone }).slice(0, -3);
+
+      await openPage('Asia/Kathmandu');
+      await visit('archive?filter=none');
+      const [from, to] = [dateOf(3.5), dateOf(2.5)];
+      await field('Topic filter').fill('line/+');
+      await field('From').fill(local(from, 'Asia/Kathmandu'));
+      await field('To').fill(local(to, 'Asia/Kathmandu'));
+      await button('Search').click();
+      await expectSameInOtherZone();
+      expect(await field('From').inputValue()).toBe(local(from, 'America/Phoenix'));
+      // Another form of the same time changes nothing.
+      await field('To').fill(to.toISOString());
+      await button('Search').click();
+      await page.locator('[inert]').waitFor({ state: 'detached' });
+
+      await openPage('Asia/Kathmandu');
+      await visit('archive?filter=line/a');
+      const { x, y, width } = (await page.locator('.u-over').boundingBox())!;
+      await page.mouse.move(x + width * 0.12, y + 20);
+      await page.mouse.down();
+      await page.mouse.move(x + width * 0.37, y + 20, { steps: 3 });
+      await page.mouse.up();
+      await sees(/^\d{4}-[\d :-]+ to [\d :-]+$/);
+      await expectSameInOtherZone();
+
+      await page.setViewportSize({ width: 390, height: 900 });
+      await field('From').fill('2027-01-03 22:08:08');
+      expect(await field('From').evaluate(one => one.scrollWidth - one.clientWidth)).toBe(0);
+      await picture('narrow');
+
+      await openPage('Asia/Kathmandu');
+      await visit('archive?filter=line/%2B&from=5h');
+      await button('Next').click();
+      await sees('26 to 50');
+      const exported = await exportedPayloads(page);
+      await expectSameInOtherZone();
+      await sees('26 to 50');
+      expect(await exportedPayloads(page)).toEqual(exported);
+    });
+
+    it("gives a colleague in another time zone the same night of a device's timeline", async () => {
+      await api().send('PUT /api/v1/archive', { filters: ['#', '$SYS/brokers/#'] });
+      onTestFinished(async () => void (await api().send('PUT /api/v1/archive', { filters: ['#'] })));
+      const searchLink = () => page.getByRole('link', { name: 'Search and export' }).getAttribute('href');
+      await openPage('Asia/Kathmandu');
+      await visit('client?id=left');
+      await field('Period').selectOption('Last night');
+      await eventually(async () => expect(await searchLink()).toContain('to='));
+      const [address, link] = [page.url(), await searchLink()];
+      await openPage('America/Phoenix');
+      await page.goto(address);
+      expect(await searchLink()).toBe(link);
+      expect(link).toMatch(/from=[^&]*T12%3A15[^&]*Z/);
+      expect(await field('Period').inputValue()).toMatch(/ 05:15 to .* 19:15$/);
+      await picture('night');
+    });
+
+    it('keeps the labels of a time axis within the chart', async () => {
+      await openPage();
+      await page.addInitScript(`
+        window.overhangs = [];
+        const { fillText } = CanvasRenderingContext2D.prototype;
+        CanvasRenderingContext2D.prototype.fillText = function (text, x, y) {
+          if (this.textAlign === 'center') overhangs.push(x + this.measureText(text).width / 2 - this.canvas.width);
+          fillText.call(this, text, x, y);
+        }`);
+      await send('tick', [['tick', '5']]);
+      await eventually(async () => {
+        const { items } = (await api().send('GET /api/v1/archive/messages?filter=tick')).body;
+        const endMs = Math.floor(items[0].timestamp / 1000) * 1000 + 1000;
+        expect(Date.now()).toBeGreaterThan(endMs);
+        // The axis ends with a label, which is longest if it has fractions of a second.
+        await visit(`archive?filter=tick&from=${endMs - 1000}&to=${endMs}`);
+      });
+      await eventually(async () => expect(await page.evaluate('overhangs.length')).toBeGreaterThan(0));
+      await picture('labels');
+      expect(Math.max(...(await page.evaluate<number[]>('overhangs')))).toBeLessThanOrEqual(0);
+    });
+
+    it('marks a will in the list and in the exports, and leaves it out of the chart', async () => {
+      const will = { topic: 'pump', payload: '-99', qos: 1 } as const;
+      const pump = await connect(brokers.at(-1), { version: 5, clientId: 'pump', will });
+      for (const payload of ['0', '1']) await pump.publish('pump', payload, { qos: 1 });
+      await sleep(3);
+      pump.drop();
+      await eventually(async () =>
+        expect((await api().send('GET /api/v1/archive/messages?filter=pump')).body.items).toHaveLength(3),
+      );
+      await visit('archive?filter=pump');
+      await sees('3 messages, with values from 0 to 1');
+      await sees('The chart leaves out 1 last will');
+      expect(await page.getByText(/ON and true|cannot be read/).count()).toBe(0);
+      expect((await page.locator('td summary').allTextContents()).map(one => /last will/.test(one))).toEqual([
+        true,
+        false,
+        false,
+      ]);
+      await picture('will');
+      const textOf = async (name: string) =>
+        Buffer.from((await downloadOf(button(name))).hex, 'hex').toString();
+      const lines = (await textOf('Export NDJSON')).trimEnd().split('\n');
+      for (const records of [csvRecords(await textOf('Export CSV')), lines.map(line => JSON.parse(line))])
+        expect(records.map(({ kind }) => kind)).toEqual(['will', 'publish', 'publish']);
+    });
+
+    it('downloads the whole payload of the chosen message', async () => {
+      const payloads = [randomBytes(300_000), randomBytes(300_000)];
+      await send(
+        'camera',
+        payloads.map(payload => ['camera', payload]),
+        nodeCount - 1,
+      );
+      await visit('archive?filter=camera&order=oldest');
+      for (const [at, payload] of payloads.entries()) {
+        await page.locator('td summary').nth(at).click();
+        const download = page.locator('td details').nth(at).getByRole('button', { name: 'Download' });
+        expect(await downloadOf(download)).toEqual({ name: 'camera.bin', hex: payload.toString('hex') });
+      }
+      await picture('download');
     });
 
     it('charts what firmware sends, counts the rest, shows the last value, and zooms', async () => {

@@ -2,21 +2,25 @@
  * Looks for stale topics, busy topics and users on a lone node in Chromium. With `SHOALMQ_SCREENSHOTS=FOLDER` the pages are
  * saved there as pictures, of which `topics-1280.png` is docs/pictures/topics.png.
  */
+import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { type Browser, chromium, type Page } from 'playwright-core';
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { ApiClient } from '../../support/e2e/api-client.js';
 import { Broker, freePort } from '../../support/e2e/broker.js';
 import { connect, cutAllClients, sleep } from '../../support/e2e/client/client.js';
 import { DEADLINE_MS, eventually } from '../../support/e2e/deadline.js';
 import { DAY_MS, restartBehind, retain } from '../../support/e2e/past-messages.js';
-import { QUIET } from '../../support/long/browser.js';
+import { downloadOf, QUIET } from '../../support/long/browser.js';
 import { findProgram, lacksProgram } from '../../support/requirements.js';
 
 const PICTURES = process.env.SHOALMQ_SCREENSHOTS;
 
 describe.skipIf(lacksProgram('chromium'))('the dashboard of a lone node', () => {
-  const broker = new Broker({ transports: ['tcp', 'ws'], set: { 'admin.port': 0 } });
+  const broker = new Broker({
+    transports: ['tcp', 'ws'],
+    set: { 'admin.port': 0, 'limits.packetBytesMax': 8_000_000 },
+  });
   const api = new ApiClient(broker);
   const faults: string[] = [];
   let browser: Browser;
@@ -42,6 +46,14 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard of a lone node', () => 
         expect(await page.evaluate('document.documentElement.scrollWidth'), name).toBe(width),
       );
     }
+  }
+
+  async function openTab(address: string, context = page.context()): Promise<Page> {
+    const tab = await browser.newPage({ storageState: await context.storageState() });
+    onTestFinished(() => tab.close());
+    tab.setDefaultTimeout(DEADLINE_MS);
+    await tab.goto(address);
+    return tab;
   }
 
   beforeAll(async () => {
@@ -328,5 +340,175 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard of a lone node', () => 
     await button('Publish').click();
     await sees('only a subscription may have + or #');
     await sees('connected as');
+  });
+
+  it.each(['topics?filter=flood/%23&topic=flood/end', 'trace?by=topic&text=flood/%23', 'try'])(
+    'keeps up with 2,000 messages a second on %s, and pauses',
+    async address => {
+      const device = await connect(broker, { version: 5 });
+      await visit(address);
+      if (address === 'try') {
+        await eventually(async () => expect(await page.getByLabel('Address').inputValue()).toMatch(/^ws:/));
+        await button('Connect').click();
+        await page.getByLabel('Filter').fill('flood/#');
+        await button('Subscribe').click();
+        await button('Unsubscribe from flood/#').waitFor();
+      }
+      const isLive = () => page.getByText('live', { exact: true }).waitFor();
+      await isLive();
+      // A trace skips the events beyond its own rate.
+      const arrives = (payload: string) =>
+        eventually(async () => {
+          await device.publish('flood/end', payload, { qos: 1 });
+          expect(await page.getByText(payload).count()).toBeGreaterThan(0);
+        });
+      await page.evaluate(`
+        window.changesMs = [];
+        new MutationObserver(() => changesMs.push(performance.now()))
+          .observe(document.querySelector('main'), { subtree: true, childList: true, characterData: true })`);
+      const beganMs = performance.now();
+      for (let sent = 0; sent < 6_000; sent++) {
+        device.post(`flood/${sent % 50}`, JSON.stringify({ sent, rest: 'x'.repeat(900) }));
+        if (sent % 20 === 0) await sleep(Math.max(0, beganMs + sent / 2 - performance.now()));
+      }
+      await arrives('after the flood');
+      // The work depends on the time, and not on the number of messages.
+      const changesMs = await page.evaluate<number[]>('changesMs');
+      expect(changesMs.length).toBeLessThan(10 + (changesMs.at(-1)! - changesMs[0]) / 100);
+      await button('Pause').click();
+      await button('Resume').waitFor();
+      const reader = await connect(broker, { version: 5 });
+      await reader.subscribe('flood/end');
+      await device.publish('flood/end', 'during the pause', { qos: 1 });
+      await reader.receive({ payload: 'during the pause' });
+      if (address === 'try') await sees('arrived during a pause');
+      await expectToFit(`paused-${address.split('?')[0]}`);
+      await button('Resume').click();
+      await isLive();
+      await sees('after the flood');
+      await arrives('after the pause');
+      expect(await page.getByText('during the pause').count()).toBe(0);
+    },
+  );
+
+  it('downloads whole retained and live payloads, and never as a page', async () => {
+    const device = await connect(broker, { version: 5 });
+    const [topic, large] = ['files/../a b.html', randomBytes(6_000_000)];
+    await device.publish(topic, large, { qos: 1, retain: true });
+    const expected = { name: 'files-a-b-html.bin', hex: large.toString('hex') };
+    await visit('retained?filter=files/%23');
+    expect(await downloadOf(button('Download'))).toEqual(expected);
+    await expectToFit('download');
+    await follow(`topic=${encodeURIComponent(topic)}`);
+    expect(await downloadOf(button('Download'))).toEqual(expected);
+    await follow('topic=files/live');
+    const markup = Buffer.from('<script>alert(1)</script>');
+    await device.publish('files/live', markup, { qos: 1 });
+    expect((await downloadOf(button('Download'))).hex).toBe(markup.toString('hex'));
+  });
+
+  it('marks a live will, leaves it out of the chart, and explains ON only if it has seen one', async () => {
+    await follow('topic=tank');
+    const will = { topic: 'tank', payload: '-99', qos: 1 } as const;
+    const device = await connect(broker, { version: 5, will });
+    for (const payload of ['0', '1']) await device.publish('tank', payload, { qos: 1 });
+    device.drop();
+    await sees('Last values (3)');
+    await sees('from 0 to 1, leaving out 1 last will');
+    expect(await page.locator('.values li').allTextContents()).toMatchObject([
+      expect.stringContaining('last will'),
+      expect.not.stringContaining('will'),
+      expect.not.stringContaining('will'),
+    ]);
+    await page.locator('.level', { hasText: 'tank' }).getByText('last will').waitFor();
+    expect(await page.getByText('ON and true').count()).toBe(0);
+    await expectToFit('will');
+    await api.send('POST /api/v1/publish', { topic: 'tank', payload: 'ON' });
+    await sees('ON and true are drawn as 1');
+  });
+
+  it('deletes the retained topic with a final space that was typed', async () => {
+    await retain(broker, ['sp/end', 'sp/end ']);
+    await visit('retained?filter=sp/%23');
+    await shows('td:first-child', ['sp/end', 'sp/end\\u{20}']);
+    await page.getByLabel('Topic filter').fill('sp/end ');
+    await button('Delete all that match').click();
+    await sees('Delete sp/end\\u{20} for good?');
+    await expectToFit('space');
+    await page.getByRole('dialog').locator(button('Delete all that match')).click();
+    await sees('Deleted 1 retained message');
+    expect((await api.send('GET /api/v1/retained?filter=sp/%23')).body.items).toMatchObject([
+      { topic: 'sp/end' },
+    ]);
+  });
+
+  it('calls no deleted message retained', async () => {
+    await follow('filter=valve&topic=valve');
+    await retain(broker, ['valve']);
+    await sees('Latest message');
+    await button('Delete').click();
+    await sees('This deletes 1 retained message');
+    await page.getByRole('dialog').locator(button('Delete')).click();
+    await page.getByRole('region', { name: 'Retained message' }).waitFor({ state: 'detached' });
+    expect(await page.getByText('Latest message').textContent()).not.toContain('retained');
+  });
+
+  it('keeps the rows of connected and of slow clients current, with the unread bytes of a viewer', async () => {
+    const viewer = await connect(broker, { version: 5, clientId: 'stalled-viewer' });
+    const camera = await connect(broker, { version: 5, clientId: 'stalled-camera' });
+    await visit('clients?text=stalled&connected=true');
+    await shows('td:first-child', ['stalled-camera', 'stalled-viewer']);
+    await viewer.subscribe('frames');
+    viewer.wire.pause();
+    await eventually(async () => {
+      await camera.publish('frames', Buffer.alloc(500_000), { qos: 1 });
+      const { connection } = (await api.send('GET /api/v1/clients/stalled-viewer')).body;
+      expect(Math.min(connection.unsentBytes, connection.delayMs)).toBeGreaterThan(0);
+    });
+    await camera.disconnect();
+    await shows('td:first-child', ['stalled-viewer']);
+    await visit('client?id=stalled-viewer');
+    await page.locator('.facts div', { hasText: /^Delay\d+ s$/ }).waitFor();
+    await visit('clients?view=slow');
+    await page.locator('td[data-title="Unread"]', { hasText: /\d [kM]B/ }).waitFor();
+    await expectToFit('slowest');
+    viewer.wire.resume();
+    await sees('No connected client is behind');
+  });
+
+  it("has the page of a list and a key's tenant in the address", async () => {
+    const messages = Array.from({ length: 110 }, (_, at) => ({
+      topic: `shelf/${at + 100}`,
+      payload: '1',
+      retain: true,
+    }));
+    await api.send('POST /api/v1/publish/bulk?tenant=shop', { messages });
+    const { secret } = (
+      await api.send('POST /api/v1/keys', { name: 'clerk', role: 'viewer', tenant: 'shop' })
+    ).body;
+    const stranger = await browser.newContext();
+    onTestFinished(() => stranger.close());
+    const clerk = await openTab(new URL('#/retained', page.url()).href, stranger);
+    await clerk.getByLabel('Key', { exact: true }).fill('clerk');
+    await clerk.getByLabel('Secret').fill(secret);
+    await clerk.getByRole('button', { name: 'Log in', exact: true }).click();
+    for (const shown of ['51 to 100', '101 to 110']) {
+      await clerk.getByRole('button', { name: 'Next' }).click();
+      await clerk.getByText(shown).waitFor();
+    }
+    await page.goto(clerk.url());
+    await sees('101 to 110 of 110');
+    await sees('shelf/200');
+    await button('Previous').click();
+    await sees('shelf/150');
+    // Other conditions begin with the first page, and Back returns to the later one.
+    await page.getByLabel('Topic filter').fill('shelf/+');
+    await button('Search').click();
+    await sees('shelf/100');
+    await page.waitForURL(url => !url.hash.includes('page'));
+    await page.goBack();
+    await sees('51 to 100');
+    await clerk.goto(new URL('#/retained?tenant=default', page.url()).href);
+    await clerk.getByText('This address is about the tenant default').waitFor();
   });
 });

@@ -127,6 +127,10 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await sees('Keep-alive');
     await page.goBack();
     await sees('51 to 100');
+    const colleague = await page.context().newPage();
+    await colleague.goto(page.url());
+    await sees('51 to 100', colleague);
+    await colleague.close();
     await fill('Text', 'sensor-4*');
     await page.keyboard.press('Enter');
     await sees('The search has no wildcards');
@@ -261,7 +265,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await open('Trace');
     await fill('Text', 'noisy');
     await press('Start');
-    await page.getByText('running', { exact: true }).waitFor();
+    await page.getByText('live', { exact: true }).waitFor();
     await expect(connect(hosts[2].broker, { version: 5, clientId: 'noisy' })).rejects.toThrow();
     await sees(/banned/i, page.getByRole('table'));
     await picture('trace');

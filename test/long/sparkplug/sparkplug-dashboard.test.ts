@@ -65,7 +65,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
 
     await visit('trace', { by: 'clientId', text: 'press' });
     await sees(/Oil\/Celsius = -\d+, alias 9 = true/);
-    await page.getByRole('button', { name: 'Stop' }).click();
+    await page.getByRole('button', { name: 'Pause' }).click();
     await page.locator('summary').first().click();
     await sees(/Oil\/Celsius = -\d+ \(Int16\)/);
     await picture('trace');

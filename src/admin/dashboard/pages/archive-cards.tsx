@@ -2,6 +2,7 @@
 
 import type { ComponentChildren, VNode } from 'preact';
 import { EVENTS_FILTER } from '../../../common/base/event-names.js';
+import { matches } from '../../../common/topic/topic.js';
 import { collectPages } from '../../../integrations/archive/pages.js';
 import {
   type ArchiveState,
@@ -19,7 +20,6 @@ import { linkWith } from '../location.js';
 import { useSession } from '../session.js';
 import { shownAmount } from '../values/amounts.js';
 import { plural, visible } from '../values/format.js';
-import { matches } from '../values/live-tree.js';
 import { ArchivedMessages } from '../widgets/archive.js';
 import { ArchiveChart } from '../widgets/archive-chart.js';
 import { Dialog, Tabs } from '../widgets/forms.js';

@@ -14,12 +14,11 @@ import { type FixedSearch, readerOf } from '../archive-search.js';
 import { messageOf } from '../requests.js';
 import { plural, size, visible } from '../values/format.js';
 import { Gaps } from '../widgets/archive.js';
+import { saveFile } from '../widgets/download.js';
 import { Notice, SmallButton } from '../widgets/layout.js';
 
 /** The browser holds the whole file until it is saved. */
 const EXPORT_BYTES_MAX = 500_000_000;
-/** The browser needs the address of a file only until its download has begun. */
-const DOWNLOAD_START_MS = 60_000;
 
 type ExportState =
   | { readonly kind: 'running'; readonly messages: number; readonly share: number }
@@ -50,13 +49,10 @@ async function exportFile(
       );
     onProgress({ kind: 'running', messages: soFar.messages, share: shareRead(soFar, range, order) });
   });
-  const link = document.createElement('a');
-  link.href = URL.createObjectURL(
-    new Blob([...parts, await encoder.end()], { type: 'application/octet-stream' }),
-  );
-  link.download = `messages-${localText(range.toMs).replace(/[ :]/g, '-')}.${format}`;
-  link.click();
-  setTimeout(() => URL.revokeObjectURL(link.href), DOWNLOAD_START_MS);
+  saveFile(`messages-${localText(range.toMs).replace(/[ :]/g, '-')}.${format}`, [
+    ...parts,
+    await encoder.end(),
+  ]);
   return outcome;
 }
 

@@ -3,6 +3,7 @@ import { localText } from '../../../common/base/io/date-text.js';
 import { parseTime } from '../../../integrations/archive/io/typed-times.js';
 import {
   type FixedSearch,
+  forAddress,
   isInUse,
   lastNight,
   listOf,
@@ -11,6 +12,7 @@ import {
   useFixedSearch,
 } from '../archive-search.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
+import { timeForField } from '../values/times.js';
 import { ArchivedMessages } from '../widgets/archive.js';
 import { ArchiveChart } from '../widgets/archive-chart.js';
 import { Input, Select } from '../widgets/forms.js';
@@ -57,7 +59,8 @@ export function ArchivePage({ params: { of, filter, clientId, from, to, order } 
       )}
       {archive && isInUse(archive) && (
         <Search
-          values={conditions}
+          values={{ ...conditions, from: timeForField(from), to: timeForField(to) }}
+          forAddress={forAddress}
           fields={<Fields />}
           presets={{ ...PRESETS, 'Last night': night }}
           hint={hint}
@@ -98,8 +101,8 @@ function Fields(): VNode {
     <>
       <Input label="Topic filter" name="filter" blanks="ask" placeholder="all topics" />
       <Input label="Client id" name="clientId" blanks="ask" placeholder="all clients" />
-      <Input label="From" name="from" placeholder="any time" check={parseTime} />
-      <Input label="To" name="to" placeholder="now" check={parseTime} />
+      <Input label="From" name="from" class="grow date" placeholder="any time" check={parseTime} />
+      <Input label="To" name="to" class="grow date" placeholder="now" check={parseTime} />
       <Select label="Order" name="order" options={{ newest: 'Newest first', oldest: 'Oldest first' }} />
     </>
   );

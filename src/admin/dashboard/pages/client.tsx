@@ -250,6 +250,7 @@ function SessionCard({ client }: { readonly client: ClientDetails }): VNode {
           'Dropped from the queue': count(client.queueDropped),
           'In flight': connection && `${count(connection.inflight)} of ${count(connection.inflightMax)}`,
           'Unread output': connection && size(connection.unsentBytes),
+          Delay: connection && duration(connection.delayMs),
           [isRefusal ? 'Last refused attempt' : 'Last disconnect']: last && (
             <>
               <When atMs={last.atMs} />

@@ -3,7 +3,7 @@ import { duration } from '../../../common/base/duration.js';
 import { DEVICE_VIEWS } from '../../../common/clients/device-views.js';
 import type { DeviceRanking } from '../../../common/clients/devices.js';
 import type { ItemOf } from '../../api/calls.js';
-import { type Loaded, NEVER, REFRESH_MS, useLoad, usePages } from '../loading.js';
+import { type Loaded, PACED, REFRESH_MS, useLoad, usePages } from '../loading.js';
 import { linkTo, linkWith } from '../location.js';
 import { type PageProps, useHasSeveralNodes, useSession } from '../session.js';
 import { count, plural, protocolName, size, visible } from '../values/format.js';
@@ -116,10 +116,10 @@ function Found({ params }: PageProps): VNode {
   const { by = 'prefix', text = '' } = params;
   const state = params.connected === 'true' || params.connected === 'false' ? params.connected : '';
   const connected = state === '' ? undefined : state === 'true';
-  // A search that reads all clients is not repeated by itself.
+  // Any other search may read all clients.
   const isCheap = (text === '' || by === 'prefix') && state === '';
   const query = { ...queryOf(CONDITIONS, by, text), connected, tenant };
-  const paged = usePages('GET /api/v1/clients', query, PER_PAGE, isCheap ? REFRESH_MS : NEVER);
+  const paged = usePages('GET /api/v1/clients', query, PER_PAGE, isCheap ? REFRESH_MS : PACED);
   const found = paged.data?.items ?? [];
   const isAboutId = text !== '' && (by === 'prefix' || by === 'contains');
   // A device with a clean session is on no list of sessions after it has left.
@@ -239,11 +239,14 @@ function NoMatch(props: {
 function Ranking({ isByDelay }: { readonly isByDelay: boolean }): VNode {
   const { tenant } = useSession();
   const route = isByDelay ? 'GET /api/v1/slowest-subscribers' : 'GET /api/v1/largest-queues';
-  const loaded = useLoad(route, { tenant, limit: PER_PAGE }, NEVER);
-  const measure: Column<Client> = isByDelay
-    ? { title: 'Delay', cell: ({ connection }) => duration(connection?.delayMs ?? 0), isNumber: true }
-    : { title: 'Size', cell: ({ queuedBytes }) => size(queuedBytes), isNumber: true };
-  const columns = [...useColumns(), measure];
+  const loaded = useLoad(route, { tenant, limit: PER_PAGE }, PACED);
+  const measures: Column<Client>[] = isByDelay
+    ? [
+        { title: 'Unread', cell: ({ connection }) => size(connection?.unsentBytes ?? 0), isNumber: true },
+        { title: 'Delay', cell: ({ connection }) => duration(connection?.delayMs ?? 0), isNumber: true },
+      ]
+    : [{ title: 'Size', cell: ({ queuedBytes }) => size(queuedBytes), isNumber: true }];
+  const columns = [...useColumns(), ...measures];
   return (
     <Card
       title={`Up to ${PER_PAGE} clients ${isByDelay ? 'whose messages have waited longest' : 'with the most queued messages'}`}

@@ -39,7 +39,7 @@ export function DelayedPage({ params: { filter } }: PageProps): VNode {
     <>
       <Heading title="Delayed messages" about="The broker publishes each of these when it is due." />
       <Card>
-        <Search values={{ filter }} fields={<Input label="Topic filter" name="filter" />}>
+        <Search values={{ filter }} fields={<Input label="Topic filter" name="filter" blanks="ask" />}>
           <PagedTable
             paged={paged}
             keyOf={({ id }) => id}

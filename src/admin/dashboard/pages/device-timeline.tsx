@@ -22,6 +22,7 @@ import {
   type ArchiveState,
   type Conditions,
   type FixedSearch,
+  forAddress,
   lastNight,
   readerOf,
   useFixedSearch,
@@ -33,6 +34,7 @@ import { read } from '../requests.js';
 import { useHasSeveralNodes, useSession } from '../session.js';
 import { payloadOf } from '../values/bytes.js';
 import { plural, visible } from '../values/format.js';
+import { timeForField } from '../values/times.js';
 import { Await, Badge, Card, Link, Name, ReadAt, SmallButton, type Tone } from '../widgets/layout.js';
 import { PayloadPreview } from '../widgets/payload.js';
 
@@ -58,9 +60,16 @@ export function DeviceTimeline({
 }): VNode {
   const { tenant, nowMs, filters } = archive;
   const { params } = useSession();
-  const period = Object.keys(PERIODS).find(one => one === params.period) ?? 'Since yesterday';
+  const timesOf = (name: string) => forAddress(PERIODS[name]!(nowMs));
+  const named = Object.keys(PERIODS).find(one => one === params.period) ?? 'Since yesterday';
+  // The address has the dates of a period, because its name means others in another time zone or on another day.
+  const { from, to } = params.from === undefined ? timesOf(named) : params;
+  const period =
+    from === timesOf(named).from && to === timesOf(named).to
+      ? named
+      : `${timeForField(from)} to ${timeForField(to) ?? 'now'}`;
   const limit = Math.max(LIMIT, Number.parseInt(params.entries ?? '', 10) || 0);
-  const conditions = { clientId: id, ...PERIODS[period]!(nowMs) };
+  const conditions = { clientId: id, from, to };
   const search = useFixedSearch({ tenant, ...conditions });
   const loaded = useTimeline(search, limit);
   const isDone = loaded.data?.isDone === true;
@@ -69,9 +78,9 @@ export function DeviceTimeline({
       <select
         aria-label="Period"
         value={period}
-        onChange={event => refine({ period: event.currentTarget.value })}
+        onChange={({ currentTarget: { value } }) => refine({ period: value, ...timesOf(value) })}
       >
-        {Object.keys(PERIODS).map(name => (
+        {[...new Set([...Object.keys(PERIODS), period])].map(name => (
           <option key={name}>{name}</option>
         ))}
       </select>

@@ -1,13 +1,16 @@
 import type { MqttClient } from 'mqtt';
 import type { VNode } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
+import { useLiveRendering } from '../live.js';
 import { NEVER, useLoad } from '../loading.js';
 import { messageOf } from '../requests.js';
 import type { PayloadBytes } from '../values/bytes.js';
 import { FieldError } from '../values/field-errors.js';
-import { timeOfDay } from '../values/format.js';
+import { plural, timeOfDay } from '../values/format.js';
+import { LatestRows } from '../values/latest-rows.js';
 import { Checkbox, Form, Input, QosSelect, type Values } from '../widgets/forms.js';
 import { Badge, Button, Card, Empty, Heading, Name, Notice } from '../widgets/layout.js';
+import { LiveControl } from '../widgets/live-control.js';
 import { PayloadPreview } from '../widgets/payload.js';
 import { Table } from '../widgets/table.js';
 
@@ -17,12 +20,23 @@ const CONNECT_MS_MAX = 10_000;
 const DISCONNECT = Uint8Array.of(0xe0, 0);
 
 interface Received {
-  readonly number: number;
   readonly atMs: number;
   readonly topic: string;
   readonly qos: number;
   readonly retain: boolean;
   readonly payload: PayloadBytes;
+}
+
+/** The messages of one connection. */
+class Inbox {
+  readonly listed = new LatestRows<Received>(MESSAGES_MAX);
+  isPaused = false;
+  unlisted = 0;
+
+  add(message: Received): void {
+    if (this.isPaused) this.unlisted++;
+    else this.listed.add(message);
+  }
 }
 
 const qosOf = ({ qos }: Values) => Number(qos) as 0 | 1 | 2;
@@ -44,10 +58,9 @@ async function connect(
     // The other variant starts a worker from a blob, which the content security policy forbids.
     timerVariant: 'native',
   });
-  let number = 0;
   client.on('message', (topic, bytes, { qos, retain }) => {
     const payload = { bytes: Uint8Array.from(bytes.subarray(0, PREVIEW_BYTES)), length: bytes.length };
-    onMessage({ number: ++number, atMs: Date.now(), topic, qos, retain, payload });
+    onMessage({ atMs: Date.now(), topic, qos, retain, payload });
   });
   return new Promise((resolve, reject) => {
     client.once('connect', ({ properties }) => {
@@ -64,7 +77,8 @@ async function connect(
 export function MqttClientPage(): VNode {
   const [client, setClient] = useState<MqttClient | undefined>(undefined);
   const [ending, setEnding] = useState<string | undefined>(undefined);
-  const [messages, setMessages] = useState<readonly Received[]>([]);
+  const [inbox, setInbox] = useState(() => new Inbox());
+  const renderSoon = useLiveRendering();
   const isShown = useRef(true);
   useEffect(() => () => void (isShown.current = false), []);
   useEffect(() => {
@@ -81,10 +95,12 @@ export function MqttClientPage(): VNode {
   const url = listener && `${listener.kind}://${location.hostname}:${listener.port}${listener.path}`;
   const open = async (values: Values) => {
     setEnding(undefined);
-    setMessages([]);
-    const opened = await connect(values, message =>
-      setMessages(old => [message, ...old].slice(0, MESSAGES_MAX)),
-    );
+    const received = new Inbox();
+    setInbox(received);
+    const opened = await connect(values, message => {
+      received.add(message);
+      renderSoon();
+    });
     if (!isShown.current) return void opened.end();
     opened.on('disconnect', ({ reasonCode = 0, properties }) =>
       setEnding(
@@ -122,7 +138,7 @@ export function MqttClientPage(): VNode {
           </Form>
         </Card>
       )}
-      <Messages messages={messages} />
+      <Messages inbox={inbox} isConnected={client !== undefined} />
     </>
   );
 }
@@ -181,11 +197,25 @@ function Commands({ client }: { readonly client: MqttClient }): VNode {
   );
 }
 
-function Messages({ messages }: { readonly messages: readonly Received[] }): VNode {
+function Messages({ inbox, isConnected }: { readonly inbox: Inbox; readonly isConnected: boolean }): VNode {
+  const [, setPresses] = useState(0);
+  const toggle = () => {
+    inbox.isPaused = !inbox.isPaused;
+    setPresses(count => count + 1);
+  };
+  const { listed, unlisted, isPaused } = inbox;
+  const live = { state: isPaused ? 'stopped' : 'running', restart: toggle, stop: toggle } as const;
   return (
-    <Card title="Received messages">
+    <Card title="Received messages" aside={isConnected && <LiveControl live={live} />}>
+      {(listed.total > MESSAGES_MAX || unlisted > 0) && (
+        <p class="muted">
+          {listed.total > MESSAGES_MAX &&
+            `These are the last ${MESSAGES_MAX} of ${plural(listed.total, 'message')}. `}
+          {unlisted > 0 && `The list leaves out ${plural(unlisted, 'message')} that arrived during a pause.`}
+        </p>
+      )}
       <Table
-        rows={messages}
+        rows={listed.newestFirst}
         keyOf={({ number }) => number}
         columns={[
           { title: 'Time', cell: ({ atMs }) => <time>{timeOfDay(atMs)}</time> },

@@ -4,9 +4,11 @@ import { amountText } from '../../../common/base/units.js';
 import type { ItemOf } from '../../api/calls.js';
 import { NEVER, type Paged, usePages } from '../loading.js';
 import { refine } from '../location.js';
+import { call } from '../requests.js';
 import { DEFAULT_TENANT, type PageProps, useOneTenant, useSession } from '../session.js';
 import { payloadOf } from '../values/bytes.js';
 import { size } from '../values/format.js';
+import { DownloadButton } from '../widgets/download.js';
 import { Input, Select, type Values } from '../widgets/forms.js';
 import { Card, Empty, Heading, Link, NameLink, When } from '../widgets/layout.js';
 import { PayloadPreview } from '../widgets/payload.js';
@@ -40,10 +42,10 @@ export function RetainedPage({ params: { filter = '#', olderThan = '' } }: PageP
   );
   // A deletion takes the conditions that the fields show, even before a search.
   const [entered, setEntered] = useState<Values>({});
-  const typed = { filter: entered.filter?.trim() ?? '', olderThan: entered.olderThan ?? '' };
+  const typed = { filter: entered.filter ?? '', olderThan: entered.olderThan ?? '' };
   const fields = (
     <>
-      <Input label="Topic filter" name="filter" required />
+      <Input label="Topic filter" name="filter" blanks="ask" required />
       <Select label="Older than" name="olderThan" options={ageOptions(olderThanSeconds)} />
     </>
   );
@@ -81,6 +83,17 @@ function Messages(props: {
   readonly olderThanSeconds: number | undefined;
 }): VNode {
   const { paged, olderThanSeconds } = props;
+  const { mayChange } = useSession();
+  const tenant = useOneTenant();
+  const actions = ({ topic }: { readonly topic: string }) => (
+    <>
+      <DownloadButton
+        topic={topic}
+        read={async () => payloadOf(await call('GET /api/v1/retained/message', { topic, tenant })).bytes}
+      />
+      {mayChange && <RetainedDeletion action="Delete" filter={topic} olderThanSeconds={olderThanSeconds} />}
+    </>
+  );
   return (
     <PagedTable
       paged={paged}
@@ -91,12 +104,7 @@ function Messages(props: {
         { title: 'Size', cell: ({ payloadBytes }) => size(payloadBytes), isNumber: true, isOptional: true },
         { title: 'QoS', cell: ({ qos }) => String(qos), isNumber: true, isOptional: true },
         { title: 'Published', cell: ({ publishedAtMs }) => <When atMs={publishedAtMs} /> },
-        useSession().mayChange && {
-          title: '',
-          cell: ({ topic }) => (
-            <RetainedDeletion action="Delete" filter={topic} olderThanSeconds={olderThanSeconds} />
-          ),
-        },
+        { title: '', cell: actions },
       ]}
       empty={
         <Empty title="No retained message matches">

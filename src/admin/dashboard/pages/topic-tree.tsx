@@ -5,12 +5,13 @@ import { NEVER, reloadPage, useLoadWith, usePages } from '../loading.js';
 import { refine } from '../location.js';
 import { readList } from '../requests.js';
 import { useOneTenant, useSession } from '../session.js';
-import type { TraceEvent } from '../tracing.js';
+import { isWill, type TraceEvent } from '../tracing.js';
 import { count, plural } from '../values/format.js';
 import { type LiveLevel, type LiveTree, sortedNames, type TreeOrder } from '../values/live-tree.js';
 import { Labelled } from '../widgets/field.js';
 import { Select } from '../widgets/forms.js';
 import { Await, Empty, Link, Name, ReadAt, SmallButton } from '../widgets/layout.js';
+import { WillMark } from '../widgets/payload.js';
 import { MessagePreview } from '../widgets/sparkplug.js';
 
 const LEVELS_PER_PAGE = 100;
@@ -221,6 +222,7 @@ function Level({ topic, name, retained, live, ...props }: LevelProps): VNode {
       >
         {name === '' ? <span class="muted">(empty)</span> : <Name text={name} />}
         {retained?.message && <span class="flag" role="img" aria-label="retained" title="Retained" />}
+        {seen && message === seen && isWill(seen) && <WillMark />}
         <span class="grow">
           {message ? (
             <MessagePreview message={message} />

@@ -2,22 +2,22 @@ import type { VNode } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
 import { parseTopicOrCertificate } from '../../../common/sparkplug/topics.js';
 import { metricName } from '../../../common/sparkplug/words.js';
+import { matches } from '../../../common/topic/topic.js';
 import { NEVER, useLoad, usePages } from '../loading.js';
 import { linkWith, refine } from '../location.js';
 import { call } from '../requests.js';
 import { useOneTenant, useSession } from '../session.js';
-import type { TraceEvent } from '../tracing.js';
+import { isWill, type TraceEvent } from '../tracing.js';
 import { base64OfHex, isCut, payloadOf } from '../values/bytes.js';
 import { FieldError } from '../values/field-errors.js';
 import { count, plural, precise, size, timeOfDay } from '../values/format.js';
-import { defaultPath, jsonLines, numbersIn, pathLabel, switchNote } from '../values/json.js';
-import { matches } from '../values/live-tree.js';
+import { defaultPath, jsonLines, numbersIn, pathLabel, SWITCH_NOTE } from '../values/json.js';
 import { Chart, TEAL } from '../widgets/chart.js';
 import { CopyButton } from '../widgets/copy.js';
 import { Checkbox, Form, Input, QosSelect, Select, TextArea, type Values } from '../widgets/forms.js';
 import { Await, Button, Card, ClientLink, Empty, Name, Notice, SmallButton } from '../widgets/layout.js';
 import { Message } from '../widgets/message.js';
-import { Payload } from '../widgets/payload.js';
+import { Payload, WillMark } from '../widgets/payload.js';
 import { MessagePreview, Metrics, type SparkplugView } from '../widgets/sparkplug.js';
 import { keyOfSubscription, SUBSCRIPTION } from '../widgets/subscriptions.js';
 import { PagedTable } from '../widgets/table.js';
@@ -97,6 +97,7 @@ function LiveValues({ values }: Pick<TopicProps, 'values'>): VNode {
         onClick={() => pin(value === pinned ? undefined : value)}
       >
         <time>{timeOfDay(value.atMs)}</time>
+        {isWill(value) && <WillMark />}
         <MessagePreview message={value} />
       </button>
     </li>
@@ -105,17 +106,23 @@ function LiveValues({ values }: Pick<TopicProps, 'values'>): VNode {
     <>
       <p class="muted">
         {pinned ? 'Earlier' : 'Latest'} message at <time>{timeOfDay(shown.atMs)}</time>, QoS {shown.qos}
-        {shown.retain && ', retained'}
+        {shown.retain && ', with the retain flag'}
         {shown.clientId && (
           <>
             , from <ClientLink clientId={shown.clientId} tenant={shown.tenant} />
           </>
         )}{' '}
+        {isWill(shown) && <WillMark />}{' '}
         {pinned && <SmallButton onClick={() => pin(undefined)}>Show the latest</SmallButton>}
       </p>
       {shown.sparkplug && <Metrics view={shown.sparkplug} />}
       {(!shown.sparkplug || shown.sparkplug.error) && (
-        <Payload payload={payloadOf(shown)} previous={previous && payloadOf(previous)} />
+        <Payload topic={shown.topic!} payload={payloadOf(shown)} previous={previous && payloadOf(previous)} />
+      )}
+      {!shown.sparkplug && isCut(payloadOf(shown)) && (
+        <p class="muted">
+          The whole payload can be downloaded below, if the message is retained or the archive records it.
+        </p>
       )}
       <NumberChart values={values} />
       <h3>Last values ({count(values.length)})</h3>
@@ -131,33 +138,60 @@ function LiveValues({ values }: Pick<TopicProps, 'values'>): VNode {
   );
 }
 
-const numbersByMessage = new WeakMap<TraceEvent, ReadonlyMap<string, number>>();
-const cutMessages = new WeakSet<TraceEvent>();
-
-function numbersOf(message: TraceEvent): ReadonlyMap<string, number> {
-  const numbers = numbersByMessage.get(message) ?? readNumbers(message);
-  numbersByMessage.set(message, numbers);
-  return numbers;
+interface Readings {
+  readonly numbers: ReadonlyMap<string, number>;
+  /** The paths whose values were words such as `ON`. */
+  readonly switches: ReadonlySet<string>;
+  readonly isCut?: boolean;
 }
 
-function readNumbers(message: TraceEvent): ReadonlyMap<string, number> {
-  if (message.sparkplug) return numbersOfMetrics(message.sparkplug);
+const readingsByMessage = new WeakMap<TraceEvent, Readings>();
+
+function readingsOf(message: TraceEvent): Readings {
+  const readings = readingsByMessage.get(message) ?? read(message);
+  readingsByMessage.set(message, readings);
+  return readings;
+}
+
+const numbersOf = (message: TraceEvent) => readingsOf(message).numbers;
+
+function read(message: TraceEvent): Readings {
+  if (message.sparkplug) return readMetrics(message.sparkplug);
   const payload = payloadOf(message);
-  if (isCut(payload)) cutMessages.add(message);
-  return numbersIn(new TextDecoder().decode(payload.bytes), isCut(payload));
+  const switches = new Set<string>();
+  const numbers = numbersIn(new TextDecoder().decode(payload.bytes), isCut(payload), switches);
+  return { numbers, switches, isCut: isCut(payload) };
 }
 
 /** The chart has the times of arrival, so it leaves historical values out. */
-function numbersOfMetrics({ metrics }: SparkplugView): Map<string, number> {
+function readMetrics({ metrics }: SparkplugView): Readings {
   const isCharted = ({ type = '', value, isHistorical }: SparkplugView['metrics'][number]) =>
     /^(U?Int\d+|Float|Double|Boolean)$/.test(type) &&
     value !== null &&
     Number.isFinite(Number(value)) &&
     !isHistorical;
-  return new Map(metrics.filter(isCharted).map(one => [`.${metricName(one)}`, Number(one.value)]));
+  const pathOf = (metric: SparkplugView['metrics'][number]) => `.${metricName(metric)}`;
+  return {
+    numbers: new Map(metrics.filter(isCharted).map(one => [pathOf(one), Number(one.value)])),
+    switches: new Set(metrics.filter(({ type }) => type === 'Boolean').map(pathOf)),
+  };
 }
 
-function NumberChart({ values }: Pick<TopicProps, 'values'>): VNode {
+function omissionsOf(values: readonly TraceEvent[], path: string): string {
+  const wills = values.filter(isWill).length;
+  // A Sparkplug message has only the metrics that have changed.
+  const without = values.filter(
+    value => !isWill(value) && !value.sparkplug && !numbersOf(value).has(path) && !readingsOf(value).isCut,
+  ).length;
+  const parts = [
+    without > 0 && `${plural(without, 'message')} without this number`,
+    wills > 0 && plural(wills, 'last will'),
+  ].filter(Boolean);
+  return parts.length === 0 ? '' : `, leaving out ${parts.join(' and ')}`;
+}
+
+function NumberChart({ values: all }: Pick<TopicProps, 'values'>): VNode {
+  const values = all.filter(value => !isWill(value));
   const chosen = useSession().params.number;
   const counts = new Map<string, number>();
   for (const value of values)
@@ -180,7 +214,7 @@ function NumberChart({ values }: Pick<TopicProps, 'values'>): VNode {
       numbers: points.map(value => numbersOf(value).get(path!)!),
     };
   }, [values.at(-1), path]);
-  const cut = values.filter(value => cutMessages.has(value));
+  const cut = values.filter(value => readingsOf(value).isCut);
   const cutNote = cut[0] && (
     <Notice tone="warn">
       Of {plural(cut.length, 'message')}, this page gets only the first {size(payloadOf(cut[0]).bytes.length)}
@@ -188,10 +222,6 @@ function NumberChart({ values }: Pick<TopicProps, 'values'>): VNode {
     </Notice>
   );
   if (path === undefined) return <>{cutNote}</>;
-  // A Sparkplug message has only the metrics that have changed.
-  const without = values.filter(
-    value => !value.sparkplug && !numbersOf(value).has(path) && !cutMessages.has(value),
-  );
   const { atMs, numbers } = chart;
   return (
     <>
@@ -206,8 +236,8 @@ function NumberChart({ values }: Pick<TopicProps, 'values'>): VNode {
         {numbers.length > 0 && (
           <p class="muted">
             from {precise(Math.min(...numbers))} to {precise(Math.max(...numbers))}
-            {without.length > 0 && `, leaving out ${plural(without.length, 'message')} without this number`}.{' '}
-            {switchNote(numbers)}
+            {omissionsOf(all, path)}.{' '}
+            {values.some(value => readingsOf(value).switches.has(path)) && SWITCH_NOTE}
           </p>
         )}
       </div>

@@ -3,11 +3,12 @@ import { useMemo, useState } from 'preact/hooks';
 import type { Caller } from '../../control/route.js';
 import { linkWith, refine } from '../location.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
-import { type TraceEvent, type Tracing, useTrace } from '../tracing.js';
+import { type TraceEvent, useTrace } from '../tracing.js';
 import { count, plural, visible } from '../values/format.js';
 import { LEVELS_MAX, LiveTree } from '../values/live-tree.js';
 import { Input } from '../widgets/forms.js';
-import { Badge, Button, Card, EmptyCard, Heading, Notice } from '../widgets/layout.js';
+import { Card, EmptyCard, Heading, Notice } from '../widgets/layout.js';
+import { LiveControl } from '../widgets/live-control.js';
 import { Search } from '../widgets/search.js';
 import { useDecoding } from '../widgets/sparkplug.js';
 import { Publish, TopicDetails } from './topic.js';
@@ -42,20 +43,18 @@ export function TopicsPage({ params: { filter = '#', topic } }: PageProps): VNod
   const { tree, isResumed } = useTree(JSON.stringify([tenant, filter, decode]));
   tree.watched = topic;
   const [gap, setGap] = useState<{ tree: object; text: string } | undefined>(undefined);
-  const onEvents = (events: readonly TraceEvent[]) => {
-    for (const event of events) {
-      if (event.kind === 'notice' && GAP.test(event.detail)) setGap({ tree, text: event.detail });
-      else if (event.kind === 'in' && event.topic !== undefined) tree.add(event.topic, event);
-    }
+  const onEvent = (event: TraceEvent) => {
+    if (event.kind === 'notice' && GAP.test(event.detail)) setGap({ tree, text: event.detail });
+    else if (event.kind === 'in' && event.topic !== undefined) tree.add(event.topic, event);
   };
   const live = useTrace(
     { topic: filter, packets: 'published', seconds: TRACE_SECONDS, tenant, decode },
-    onEvents,
+    onEvent,
     true,
   );
   const firstRound = useMemo(() => live.round, [tree]);
   const hasPaused = isResumed || live.round > firstRound || live.state === 'stopped';
-  const field = <Input label="Filter for live values" name="filter" required />;
+  const field = <Input label="Filter for live values" name="filter" blanks="ask" required />;
   const missed =
     gap?.tree === tree ? gap.text : tree.isFull && `the tree holds ${count(LEVELS_MAX)} levels at most`;
   return (
@@ -115,16 +114,6 @@ function Missed({
         <a href={linkWith({ filter: topic })}>Follow only the selected topic</a>
       )}
     </Notice>
-  );
-}
-
-function LiveControl({ live: { state, restart, stop } }: { readonly live: Tracing }): VNode {
-  const isStopped = state === 'stopped';
-  return (
-    <>
-      <Badge tone={state === 'running' ? 'good' : 'plain'}>{state === 'running' ? 'live' : state}</Badge>
-      <Button onClick={isStopped ? restart : stop}>{isStopped ? 'Resume' : 'Pause'}</Button>
-    </>
   );
 }
 

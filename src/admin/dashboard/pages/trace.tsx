@@ -1,19 +1,11 @@
 import type { VNode } from 'preact';
-import { useEffect, useState } from 'preact/hooks';
+import { useMemo, useState } from 'preact/hooks';
 import { DEFAULT_TENANT, type PageProps, useHasSeveralNodes, useSession } from '../session.js';
 import { type TraceEvent, useTrace } from '../tracing.js';
 import { timeOfDay, visible } from '../values/format.js';
-import {
-  Badge,
-  Button,
-  Card,
-  ClientLink,
-  Empty,
-  Heading,
-  Name,
-  Notice,
-  type Tone,
-} from '../widgets/layout.js';
+import { LatestRows } from '../values/latest-rows.js';
+import { Badge, Card, ClientLink, Empty, Heading, Name, Notice, type Tone } from '../widgets/layout.js';
+import { LiveControl } from '../widgets/live-control.js';
 import { queryOf, SearchBy } from '../widgets/search.js';
 import { MessagePreview, OpenablePreview, useDecoding } from '../widgets/sparkplug.js';
 import { type Column, Table } from '../widgets/table.js';
@@ -34,11 +26,7 @@ const TONES: Readonly<Record<TraceEvent['kind'], Tone>> = {
   notice: 'plain',
 };
 
-interface Row extends TraceEvent {
-  readonly number: number;
-}
-
-function Origin({ row: { clientId, tenant, address, node } }: { readonly row: Row }): VNode {
+function Origin({ row: { clientId, tenant, address, node } }: { readonly row: TraceEvent }): VNode {
   const places = [
     tenant && tenant !== DEFAULT_TENANT && `tenant ${visible(tenant)}`,
     useHasSeveralNodes() && `node ${node}`,
@@ -51,7 +39,7 @@ function Origin({ row: { clientId, tenant, address, node } }: { readonly row: Ro
   );
 }
 
-function messageCell(row: Row): VNode | false {
+function messageCell(row: TraceEvent): VNode | false {
   return (
     row.topic !== undefined && (
       <div>
@@ -66,7 +54,7 @@ function messageCell(row: Row): VNode | false {
   );
 }
 
-const COLUMNS: readonly Column<Row>[] = [
+const COLUMNS: readonly Column<TraceEvent>[] = [
   { title: 'Time', cell: ({ atMs }) => <time>{timeOfDay(atMs)}</time> },
   {
     title: 'Event',
@@ -79,40 +67,30 @@ const COLUMNS: readonly Column<Row>[] = [
 
 export function TracePage({ params: { by = 'clientId', text = '' } }: PageProps): VNode {
   const { tenant } = useSession();
-  const [rows, setRows] = useState<readonly Row[]>([]);
+  const [starts, setStarts] = useState(0);
+  const latest = useMemo(() => new LatestRows<TraceEvent>(ROWS_MAX), [by, text, starts]);
+  const rows = latest.newestFirst;
   const { decode, switchFor } = useDecoding();
   const query = queryOf(CONDITIONS, by, text);
-  useEffect(() => setRows([]), [by, text]);
-  const trace = useTrace(by in query ? { ...query, seconds: SECONDS, tenant, decode } : undefined, events =>
-    setRows(old => {
-      const added = events.map((event, index) => ({ ...event, number: (old[0]?.number ?? 0) + index + 1 }));
-      return [...added.reverse(), ...old].slice(0, ROWS_MAX);
-    }),
+  const trace = useTrace(by in query ? { ...query, seconds: SECONDS, tenant, decode } : undefined, event =>
+    latest.add(event),
   );
   const start = () => {
-    setRows([]);
+    setStarts(starts + 1);
     trace.restart();
   };
   const isRunning = trace.state !== 'stopped';
-  const stop = isRunning && <Button onClick={trace.stop}>Stop</Button>;
   return (
     <>
       <Heading
         title="Trace"
         about={`The last ${ROWS_MAX} packets, denials and drops on all nodes, newest first. A trace ends after five minutes.`}
       >
-        {isRunning && <Badge tone="good">{trace.state}</Badge>}
+        {by in query && <LiveControl live={trace} />}
         {switchFor([text, ...rows.map(({ topic }) => topic)])}
       </Heading>
       <Card>
-        <SearchBy
-          action="Start"
-          conditions={CONDITIONS}
-          values={{ by, text }}
-          onRepeat={start}
-          buttons={stop}
-          isRequired
-        >
+        <SearchBy action="Start" conditions={CONDITIONS} values={{ by, text }} onRepeat={start} isRequired>
           {trace.problem && <Notice tone="warn">{visible(trace.problem)}</Notice>}
           <Table
             rows={rows}

@@ -40,14 +40,16 @@ export function size(bytes: number): string {
   return `${power > 0 && value < 10 ? value.toFixed(1) : Math.round(value)} ${SIZE_UNITS[power]}`;
 }
 
+const TIME_OF_DAY = new Intl.DateTimeFormat('en-GB', {
+  hour: '2-digit',
+  minute: '2-digit',
+  second: '2-digit',
+  fractionalSecondDigits: 3,
+});
+
 /** Returns the local time of day with milliseconds. */
 export function timeOfDay(atMs: number): string {
-  return new Date(atMs).toLocaleTimeString('en-GB', {
-    hour: '2-digit',
-    minute: '2-digit',
-    second: '2-digit',
-    fractionalSecondDigits: 3,
-  });
+  return TIME_OF_DAY.format(atMs);
 }
 
 export function protocolName(version: number): string {
@@ -57,6 +59,15 @@ export function protocolName(version: number): string {
 /** Replaces control and format characters by their escapes. Line breaks and tabs stay if `keepsLines` is true. */
 export function visible(text: string, keepsLines = false): string {
   return text.replace(/[\p{Cc}\p{Cf}]/gu, character =>
-    keepsLines && '\n\r\t'.includes(character) ? character : `\\u{${character.codePointAt(0)!.toString(16)}}`,
+    keepsLines && '\n\r\t'.includes(character) ? character : escapeOf(character),
   );
+}
+
+/** Like `visible`, and also shows a blank at either end, which would let one name pass for another. */
+export function visibleName(text: string): string {
+  return visible(text).replace(/^\s|\s$/g, escapeOf);
+}
+
+function escapeOf(character: string): string {
+  return `\\u{${character.codePointAt(0)!.toString(16)}}`;
 }

@@ -3,7 +3,7 @@
  * payload of which only the beginning is known.
  */
 import { jsonOf } from '../../../common/base/json.js';
-import { readingOf, repaired } from '../../../integrations/archive/readings.js';
+import { isSwitch, readingOf, repaired } from '../../../integrations/archive/readings.js';
 import { visible } from './format.js';
 
 export interface JsonLine {
@@ -75,8 +75,8 @@ function stepOf(key: string | undefined, index: number): string {
   return /^"[\p{L}_][\p{L}\d_-]*"$/u.test(key) ? `.${key.slice(1, -1)}` : `[${key}]`;
 }
 
-/** Returns the readings of a payload by their paths. */
-export function numbersIn(payload: string, isCut = false): Map<string, number> {
+/** Returns the readings of a payload by their paths, and adds the paths of words such as `ON` to `switches`. */
+export function numbersIn(payload: string, isCut = false, switches?: Set<string>): Map<string, number> {
   const whole = repaired(payload);
   const values = jsonLines(whole, isCut)?.map(
     ({ path, kind, text }) => [path, kind === 'string' ? text.slice(1, -1) : text] as const,
@@ -85,6 +85,7 @@ export function numbersIn(payload: string, isCut = false): Map<string, number> {
   for (const [path, value] of values ?? (isCut ? [] : [['.', whole] as const])) {
     const reading = readingOf(value);
     if (reading !== undefined) numbers.set(path, reading);
+    if (isSwitch(value)) switches?.add(path);
   }
   return numbers;
 }
@@ -106,12 +107,7 @@ export function defaultPath(
   return common.find(varies) ?? common[0] ?? sorted[0];
 }
 
-/** Returns a note if some of a chart's values may have been words. */
-export function switchNote(numbers: readonly number[]): string | false {
-  return (
-    numbers.some(one => one === 0 || one === 1) && 'ON and true are drawn as 1, and OFF and false as 0. '
-  );
-}
+export const SWITCH_NOTE = 'ON and true are drawn as 1, and OFF and false as 0. ';
 
 export function pathLabel(path: string): string {
   return path === '.' ? 'value' : visible(path.replace(/^\./, ''));

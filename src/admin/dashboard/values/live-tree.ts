@@ -72,16 +72,6 @@ export class LiveTree<Value> {
   }
 }
 
-/** Returns whether a filter matches a topic. The function of topic/topic.ts cannot be used, because that file needs Node.js. */
-export function matches(filter: string, topic: string): boolean {
-  if (topic.startsWith('$') && /^[+#]/.test(filter)) return false;
-  const [wanted, levels] = [filter.split('/'), topic.split('/')];
-  const hasRest = wanted.at(-1) === '#';
-  if (hasRest) wanted.pop();
-  const hasDepth = hasRest ? levels.length >= wanted.length : levels.length === wanted.length;
-  return hasDepth && wanted.every((level, at) => level === '+' || level === levels[at]);
-}
-
 export type TreeOrder = 'name' | 'messages' | 'topics';
 
 const BY_NUMBERS = new Intl.Collator('en', { numeric: true }).compare;

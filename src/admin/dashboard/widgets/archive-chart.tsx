@@ -12,7 +12,7 @@ import { goTo, refine } from '../location.js';
 import { read } from '../requests.js';
 import { useSession } from '../session.js';
 import { count, plural, precise } from '../values/format.js';
-import { defaultPath, pathLabel, switchNote } from '../values/json.js';
+import { defaultPath, pathLabel, SWITCH_NOTE } from '../values/json.js';
 import { Gaps } from './archive.js';
 import { Chart, TEAL } from './chart.js';
 import { Select } from './forms.js';
@@ -74,7 +74,8 @@ export function ArchiveChart({ search }: { readonly search: FixedSearch }): VNod
               {shown === undefined ? (
                 <p class="muted">
                   There is no chart, because the archive has {plural(answer.messages, 'message')} in this time
-                  {answer.messages > 0 && `, and no ${isFound ? 'such ' : ''}number in them`}.
+                  {answer.messages > 0 && `, and no ${isFound ? 'such ' : ''}number in them`}
+                  {answer.wills > 0 && `, apart from ${plural(answer.wills, 'last will')}`}.
                 </p>
               ) : (
                 <Numbers
@@ -103,7 +104,7 @@ function Numbers(props: {
   const placeOf = useSearchPlace(search.tenant);
   const { atMs, values } = useMemo(() => lineOf(points, answer.gaps), [points]);
   const numbers = points.map(([, value]) => value);
-  const leftOut = answer.messages - series.messages;
+  const leftOut = answer.messages - answer.wills - series.messages;
   // The time before the recording would squeeze the values to the edge.
   const beginMs = search.from === undefined ? Infinity : recordedFromMs(answer.fromMs, answer.gaps);
   const fromMs = Math.min(beginMs, points[0]![0]);
@@ -131,7 +132,8 @@ function Numbers(props: {
             The chart leaves out {count(leftOut)} of them, in which this number is missing or cannot be read.{' '}
           </strong>
         )}
-        {switchNote(numbers)}Drag across the chart to search a shorter time.
+        {answer.wills > 0 && `The chart leaves out ${plural(answer.wills, 'last will')}. `}
+        {series.hasSwitch && SWITCH_NOTE}Drag across the chart to search a shorter time.
       </p>
     </div>
   );

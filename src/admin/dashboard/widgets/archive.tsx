@@ -4,18 +4,25 @@ import { useState } from 'preact/hooks';
 import { localText } from '../../../common/base/io/date-text.js';
 import type { ArchivedMessage, ClusterGap, GapReason } from '../../../integrations/archive/archive.js';
 import { inWholeSeconds } from '../../../integrations/archive/joined-gaps.js';
-import { collectPages, type MessagePage } from '../../../integrations/archive/pages.js';
+import { collectPages, followPages, type MessagePage } from '../../../integrations/archive/pages.js';
 import { gapLine, isLoss } from '../../../integrations/archive/words.js';
-import { conditionsOf, type FixedSearch, listOf, readerOf, useSearchPlace } from '../archive-search.js';
+import {
+  conditionsOf,
+  type FixedSearch,
+  listOf,
+  rangeParamOf,
+  readerOf,
+  useSearchPlace,
+} from '../archive-search.js';
 import { FIXED, usePagesWith } from '../loading.js';
 import { useHasSeveralNodes } from '../session.js';
 import { payloadOf } from '../values/bytes.js';
 import { visible } from '../values/format.js';
 import { ClientLink, Empty, Facts, Link, Name, NameLink } from './layout.js';
-import { Payload, PayloadPreview } from './payload.js';
+import { Payload, PayloadPreview, WillMark } from './payload.js';
 import { PagedTable } from './table.js';
 
-/** A list gets this much of each payload. An export has the whole. */
+/** A list gets this much of each payload. A download and an export have the whole. */
 const PAYLOAD_BYTES_MAX = 8 * 1024;
 /** These gaps follow from the settings, so they are no warning. */
 const EXPECTED: readonly GapReason[] = ['not-recording', 'other-topics', 'deleted', 'restored'];
@@ -57,10 +64,16 @@ export function ArchivedMessages(props: { readonly search: FixedSearch; readonly
   const { search, perPage } = props;
   const { tenant, filter, clientId, order, range } = search;
   const placeOf = useSearchPlace(tenant);
-  const paged = usePagesWith(listOf(search), perPage, FIXED, async (cursor, signal) => {
-    const query = { tenant, filter, clientId, order, ...range, payloadBytesMax: PAYLOAD_BYTES_MAX };
-    return collectPages(readerOf(query, signal), { limit: perPage, cursor });
-  });
+  const paged = usePagesWith(
+    listOf(search),
+    perPage,
+    FIXED,
+    async (cursor, signal) => {
+      const query = { tenant, filter, clientId, order, ...range, payloadBytesMax: PAYLOAD_BYTES_MAX };
+      return collectPages(readerOf(query, signal), { limit: perPage, cursor });
+    },
+    rangeParamOf(search),
+  );
   const topicCell = ({ topic }: ArchivedMessage) => (
     <NameLink {...placeOf({ ...conditionsOf(search), filter: topic })} text={topic} />
   );
@@ -77,29 +90,49 @@ export function ArchivedMessages(props: { readonly search: FixedSearch; readonly
         { title: 'Time', cell: ({ timestamp }) => <time>{localText(timestamp)}</time> },
         { title: 'Topic', cell: topicCell, isNeededBy: ({ topic }) => topic !== filter },
         clientId === undefined && { title: 'From', cell: clientCell },
-        { title: 'Payload', cell: message => <Contents message={message} /> },
+        { title: 'Payload', cell: message => <Contents message={message} tenant={tenant} /> },
       ]}
       empty={paged.data && <NoMessages search={search} page={paged.data} isFirst={paged.skipped === 0} />}
     />
   );
 }
 
+async function readWhole(tenant: string, { id, topic, timestamp }: ArchivedMessage): Promise<Uint8Array> {
+  const query = { tenant, filter: topic, fromMs: timestamp, toMs: timestamp + 1 };
+  let whole: ArchivedMessage | undefined;
+  await followPages(readerOf(query, new AbortController().signal), {}, items => {
+    whole ??= items.find(one => one.id === id);
+  });
+  if (whole === undefined)
+    throw new Error('the message has been deleted, or its node does not answer; search again');
+  return payloadOf(whole).bytes;
+}
+
 /** Renders the beginning of a payload, which unfolds to the whole message. */
-function Contents({ message }: { readonly message: ArchivedMessage }): VNode {
+function Contents({
+  message,
+  tenant,
+}: {
+  readonly message: ArchivedMessage;
+  readonly tenant: string;
+}): VNode {
   const [isOpen, setOpen] = useState(false);
   const payload = payloadOf(message);
   const { qos, retain, username, properties } = message;
   const facts = {
-    QoS: `${qos}${retain ? ', retained' : ''}`,
+    QoS: `${qos}${retain ? ', with the retain flag' : ''}`,
     User: username === null ? undefined : <Name text={username} />,
     Properties: Object.keys(properties).length === 0 ? undefined : <Name text={JSON.stringify(properties)} />,
   };
   return (
     <details class="decoded archived" onToggle={event => setOpen(event.currentTarget.open)}>
       <summary>
+        {message.kind === 'will' && <WillMark />}
         <PayloadPreview payload={payload} />
       </summary>
-      {isOpen && <Payload payload={payload} />}
+      {isOpen && (
+        <Payload topic={message.topic} payload={payload} readWhole={() => readWhole(tenant, message)} />
+      )}
       {isOpen && <Facts facts={facts} />}
     </details>
   );

@@ -32,6 +32,8 @@ const POINTS_MIN = 12;
 const SECONDS_MIN = 10;
 const DAY_SECONDS = 86_400;
 const DIGIT_PIXELS = 7;
+/** The width of the longest label of a time, which is centred on the end of the axis. */
+const LABEL_PIXELS_MAX = '22:10:05.50'.length * DIGIT_PIXELS;
 const DRAG_PIXELS_MIN = 5;
 const GAP_PIXELS_MIN = 3;
 const GAP_COLOUR = '#e6a23c40';
@@ -91,7 +93,7 @@ function optionsOf(
   return {
     width,
     height: HEIGHT,
-    padding: [10, 24, 0, 0],
+    padding: [10, LABEL_PIXELS_MAX / 2, 0, 0],
     cursor: onZoom
       ? { y: false, drag: { x: true, setScale: false, dist: DRAG_PIXELS_MIN } }
       : { y: false, drag: { x: false }, sync: { key: 'time' } },

@@ -7,7 +7,7 @@ import type { Loaded } from '../loading.js';
 import { linkTo, type Params } from '../location.js';
 import { messageOf } from '../requests.js';
 import { useSession } from '../session.js';
-import { visible } from '../values/format.js';
+import { visible, visibleName } from '../values/format.js';
 
 interface Parent {
   readonly children?: ComponentChildren;
@@ -100,7 +100,7 @@ export function Badge({ tone, children }: Parent & { readonly tone: Tone }): VNo
 
 /** Renders text that a client has chosen, such as its id or a topic. */
 export function Name({ text }: { readonly text: string }): VNode {
-  return <bdi class="name">{visible(text)}</bdi>;
+  return <bdi class="name">{visibleName(text)}</bdi>;
 }
 
 type LinkTarget = { readonly to: string; readonly params?: Params };

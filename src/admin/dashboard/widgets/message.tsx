@@ -22,7 +22,7 @@ export function Message({
   return (
     <>
       {decoded && <Metrics view={decoded} />}
-      {(!decoded || decoded.error) && <Payload payload={payloadOf(message)} />}
+      {(!decoded || decoded.error) && <Payload topic={message.topic} payload={payloadOf(message)} />}
       <Facts
         facts={{
           Published: <When atMs={message.publishedAtMs} />,

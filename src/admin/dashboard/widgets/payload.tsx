@@ -4,6 +4,7 @@ import { cut, hexOf, isCut, type PayloadBytes, shownTextOf, textOf } from '../va
 import { size, visible } from '../values/format.js';
 import { type JsonLine, jsonLines } from '../values/json.js';
 import { CopyButton } from './copy.js';
+import { DownloadButton } from './download.js';
 import { Badge } from './layout.js';
 
 const PREVIEW_BYTES = 160;
@@ -11,6 +12,10 @@ const PREVIEW_HEX_BYTES = 12;
 const SHOWN_BYTES_MAX = 64 * 1024;
 const JSON_LINES_MAX = 2_000;
 const HEX_LINE_BYTES = 8;
+
+export function WillMark(): VNode {
+  return <Badge tone="warn">last will</Badge>;
+}
 
 /** Renders the beginning of a payload on one line. */
 export function PayloadPreview({ payload }: { readonly payload: PayloadBytes }): VNode {
@@ -34,13 +39,16 @@ function linesOf(payload: PayloadBytes): JsonLine[] | undefined {
 }
 
 interface PayloadProps {
+  readonly topic: string;
   readonly payload: PayloadBytes;
+  /** Reads all of a payload that is cut. */
+  readonly readWhole?: () => Promise<Uint8Array>;
   /** The payload of the message before. The values of JSON that differ from it are marked. */
   readonly previous?: PayloadBytes | undefined;
 }
 
 /** Renders a payload as formatted JSON, as text or as bytes. The first form that fits is the default. */
-export function Payload({ payload, previous }: PayloadProps): VNode {
+export function Payload({ topic, payload, readWhole, previous }: PayloadProps): VNode {
   const [chosen, choose] = useState('');
   const shown = cut(payload, SHOWN_BYTES_MAX);
   const text = shownTextOf(shown);
@@ -48,6 +56,7 @@ export function Payload({ payload, previous }: PayloadProps): VNode {
   const forms = [lines && 'JSON', text !== undefined && 'Text', 'Hex'].filter(one => typeof one === 'string');
   const form = forms.includes(chosen) ? chosen : forms[0];
   const copied = () => (form === 'Hex' ? undefined : shownTextOf(payload)) ?? hexOf(payload.bytes);
+  const read = isCut(payload) ? readWhole : async () => payload.bytes;
   return (
     <figure class="payload">
       <figcaption class="row">
@@ -63,6 +72,7 @@ export function Payload({ payload, previous }: PayloadProps): VNode {
           {isCut(shown) && `, of which the first ${size(shown.bytes.length)} are shown`}
         </span>
         <CopyButton label={isCut(payload) ? 'Copy the beginning' : 'Copy payload'} text={copied} />
+        {read && <DownloadButton topic={topic} read={read} />}
       </figcaption>
       <pre>
         {form === 'JSON' && <Json lines={lines!} previous={previous && linesOf(previous)} />}

@@ -2,7 +2,7 @@
 import type { ComponentChildren, VNode } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { reloadPage } from '../loading.js';
-import { type Params, refine } from '../location.js';
+import { linkWith, type Params, refine } from '../location.js';
 import { useSession } from '../session.js';
 import { Form, Input, Select, type Values } from './forms.js';
 import { Name, Notice } from './layout.js';
@@ -11,11 +11,12 @@ interface SearchProps {
   /** The conditions of the results, by the names of their fields, which are those of the address. */
   readonly values: Params;
   readonly fields: ComponentChildren;
+  /** Converts the texts of the fields, if the address has them in another form. */
+  readonly forAddress?: (texts: Params) => Params;
   /** Buttons that fill in some fields, and then search. */
   readonly presets?: Readonly<Record<string, Params>>;
   readonly hint?: ComponentChildren;
   readonly action?: string;
-  readonly buttons?: ComponentChildren;
   readonly isCard?: boolean;
   readonly onEdit?: (entered: Values) => void;
   /** Repeats a search whose conditions have stayed the same. By default, the page loads its data again. */
@@ -24,7 +25,13 @@ interface SearchProps {
   readonly children: ComponentChildren;
 }
 
-export function Search({ values, presets, action = 'Search', ...props }: SearchProps): VNode {
+export function Search({
+  values,
+  presets,
+  action = 'Search',
+  forAddress = texts => texts,
+  ...props
+}: SearchProps): VNode {
   const frame = useRef<HTMLDivElement>(null);
   const [isEdited, setEdited] = useState(false);
   const form = () => frame.current!.querySelector('form')!;
@@ -42,9 +49,10 @@ export function Search({ values, presets, action = 'Search', ...props }: SearchP
   };
   useLayoutEffect(() => fill(values), [useSession().params]);
   const submit = (entered: Values) => {
-    fill(entered);
-    if (holds(entered)) (props.onRepeat ?? reloadPage)();
-    else refine(entered);
+    const isSame = linkWith(forAddress({ ...values, ...entered })) === linkWith(forAddress(values));
+    fill(isSame ? values : entered);
+    if (isSame) (props.onRepeat ?? reloadPage)();
+    else refine(forAddress(entered));
   };
   const press = (preset: Params) => {
     fill(preset);
@@ -58,7 +66,7 @@ export function Search({ values, presets, action = 'Search', ...props }: SearchP
   return (
     <>
       <div ref={frame} class={props.isCard ? 'card' : 'stack'} onInput={onInput}>
-        <Form action={action} onSubmit={submit} buttons={props.buttons}>
+        <Form action={action} onSubmit={submit}>
           {props.fields}
         </Form>
         {presets && (

@@ -1,5 +1,5 @@
 import { DROP_TEXTS, type DropReason } from '../../../common/contract/drops.js';
-import type { ThreadTrace, TraceBatch } from '../../../common/contract/trace.js';
+import { type ThreadTrace, type TraceBatch, WILL_DETAIL } from '../../../common/contract/trace.js';
 import type { GuardedIntercept } from '../../../common/plugin/guard.js';
 import type { Observer } from '../../../common/plugin/plugin.js';
 import { parseFilter } from '../../../common/topic/topic.js';
@@ -23,7 +23,7 @@ import { messageFields, Tracer } from './tracer.js';
 
 const ORIGIN_TEXTS = {
   api: 'published through the API',
-  will: 'a will',
+  will: WILL_DETAIL,
   delayed: 'a delayed message that is due',
 };
 /** The hooks that see the clients and the messages of a thread. Each is null while it is off. */

@@ -49,7 +49,10 @@ export function clientsText(clients: readonly Client[], none: string): string {
     SESSION: ({ persistent }) => (persistent ? 'persistent' : 'clean'),
     SUBSCRIPTIONS: ({ subscriptionCount }) => subscriptionCount,
     QUEUED: ({ queuedMessages }) => queuedMessages,
-    ...(hasDelays && { DELAY: { right: ({ connection }) => delayText(connection?.delayMs ?? 0) } }),
+    ...(hasDelays && {
+      DELAY: { right: ({ connection }) => delayText(connection?.delayMs ?? 0) },
+      'UNREAD BYTES': ({ connection }) => connection?.unsentBytes,
+    }),
   };
   return tableOf(clients, columns, NAME_MAX);
 }

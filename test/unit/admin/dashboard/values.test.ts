@@ -7,14 +7,14 @@ import {
 } from '../../../../src/admin/dashboard/values/first-steps.js';
 import { findingsText } from '../../../../src/admin/dashboard/values/format.js';
 import { defaultPath, jsonLines, numbersIn } from '../../../../src/admin/dashboard/values/json.js';
+import { LatestRows } from '../../../../src/admin/dashboard/values/latest-rows.js';
 import {
   LEVELS_MAX,
   LiveTree,
-  matches,
   VALUES_PER_TOPIC_MAX,
 } from '../../../../src/admin/dashboard/values/live-tree.js';
+import { timeForAddress, timeForField } from '../../../../src/admin/dashboard/values/times.js';
 import { amountText, parseAmount } from '../../../../src/common/base/units.js';
-import { matches as brokerMatches } from '../../../../src/common/topic/topic.js';
 import { blocks } from '../../../support/markdown.js';
 
 const joined = (text: string, isCut = false) =>
@@ -101,22 +101,24 @@ describe('the tree of live topics', () => {
     expect([tree.isFull, tree.root.topics]).toEqual([true, LEVELS_MAX + 1]);
     expect(tree.find('a/b')!.values).toEqual(Array.from({ length: VALUES_PER_TOPIC_MAX }, (_, at) => at + 1));
   });
+});
 
-  it('matches topics as the broker does', async () => {
-    const levels = (...names: string[]) =>
-      fc.array(fc.constantFrom(...names), { minLength: 1, maxLength: 3 }).map(all => all.join('/'));
-    const filter = fc.oneof(
-      fc.constant('#'),
-      fc.tuple(levels('a', '$b', '+'), fc.constantFrom('', '/#')).map(parts => parts.join('')),
-    );
-    await fc.assert(
-      fc.property(
-        filter,
-        levels('a', '$b'),
-        (one, topic) => matches(one, topic) === brokerMatches(one, topic),
-      ),
-    );
-  });
+it('a live list keeps its latest rows', () => {
+  const rows = new LatestRows<{ text: string }>(3);
+  for (const text of 'abcde') rows.add({ text });
+  expect([rows.total, rows.newestFirst.map(({ text }) => text).join('')]).toEqual([5, 'edc']);
+});
+
+it.each([undefined, '12h', 'now', 'soon'])('the time %s is the same in a field and in the address', text => {
+  expect([timeForAddress(text), timeForField(text)]).toEqual([text, text]);
+});
+
+it('a date keeps its moment on its way through a field and the address', () => {
+  const dateMs = Date.UTC(2027, 0, 3, 22);
+  expect(timeForAddress('2027-01-03 23:00+01:00')).toBe('2027-01-03T22:00:00Z');
+  expect(timeForField(String(dateMs))).toMatch(/^2027-01-0\d \d\d:\d\d$/);
+  for (const address of ['2027-01-03T22:00:00Z', '2027-01-03T22:00:07Z', '2027-01-03T22:00:00.250Z'])
+    expect(timeForAddress(timeForField(address))).toBe(address);
 });
 
 it('the heading of the findings counts each of them', () => {

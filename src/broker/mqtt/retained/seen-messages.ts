@@ -4,7 +4,7 @@ import type { Subscription } from '../message/subscription.js';
 import type { Start } from './retained-request.js';
 
 /** The approximate memory of a note. */
-const NOTE_BYTES = 256; // @tiny 65536 524288
+const NOTE_BYTES = 256;
 const NOTHING = new Map<string, unknown>();
 /** The most copies of one live message that are remembered. */
 const COPIES_MAX = 32;

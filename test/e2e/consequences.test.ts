@@ -220,6 +220,35 @@ describe('consent', () => {
     });
   });
 
+  it('covers twice the count that it has seen, and no more', async () => {
+    await prepare();
+    const path = 'DELETE /api/v1/queues/crew?tenant=acme';
+    const [{ id, count }] = (await api.send(`${path}&dryRun=true`)).body.consequences;
+    for (let added = 0; added <= count; added++) await publish('data');
+    const { status, body } = await api.send(`${path}&accept=${id}`);
+    expect([status, body.consequences]).toMatchObject([409, [{ what: 'jobs', count: 2 * count + 1 }]]);
+    for (let added = 0; added <= 2 * count; added++) await publish('data');
+    expect(await api.status(`${path}&accept=${body.consequences[0].id}`)).toBe(204);
+  });
+
+  it('to a lower expiry ends the sessions that were announced, each at its time', async () => {
+    await prepare();
+    const sleeper = async () => (await api.send('GET /api/v1/clients/sleeper?tenant=acme')).body;
+    const { disconnectedAtMs, queuedMessages, subscriptionCount } = await sleeper();
+    const lower = (sessionExpirySecondsMax: number) =>
+      api.send('PUT /api/v1/tenants/acme', { limits: { sessionExpirySecondsMax }, force: true });
+    expect((await lower(600)).body.warnings).toBeUndefined();
+    const kept = {
+      disconnectedAtMs: expect.closeTo(disconnectedAtMs, -2),
+      queuedMessages,
+      subscriptionCount,
+    };
+    expect(await sleeper()).toMatchObject({ ...kept, expirySeconds: 600 });
+    await lower(1);
+    await eventually(async () => expect(await dataOf()).toMatchObject({ storedSessions: 0 }));
+    expect((await dataOf()).jobs).toBeGreaterThan(0);
+  });
+
   it('is needed by each command for the list that apply shows', async () => {
     await prepare();
     for (const [line, file] of [

@@ -18,7 +18,7 @@ export const consequence = model('Consequence', {
     .boolean()
     .optional()
     .describe('True if the change only does what it says, and so needs no consent.'),
-  id: z.string().describe('For the parameter accept. It stays the same if only the count changes.'),
+  id: z.string().describe('For the parameter accept. It covers up to twice the count.'),
 });
 export type Consequence = Data<typeof consequence>;
 
@@ -47,7 +47,9 @@ export function consequencesOf(effects: readonly Effect[]): Consequence[] {
       ...effect,
       text: clean(effect.text),
       names: examples.slice(0, NAMES_MAX),
-      id: shortDigestOf(effect.kind, JSON.stringify([effect.what, subject, names.toSorted()])),
+      id:
+        shortDigestOf(effect.kind, JSON.stringify([effect.what, subject, names.toSorted()])) +
+        (effect.count === undefined ? '' : `:${effect.count}`),
     }));
 }
 

@@ -11,7 +11,7 @@ export const CONSENT = z.object({
     .string()
     .optional()
     .describe(
-      'The ids of the consequences that you accept, with commas between them. Status 409 lists all if there is another.',
+      'The ids of the consequences that you accept, with commas between them. Status 409 lists all if there is another, or if a count has more than doubled.',
     ),
 });
 

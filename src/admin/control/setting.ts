@@ -26,6 +26,7 @@ import { requireVersion } from '../../broker/records/versions.js';
 import { quote } from '../../common/clients/words.js';
 import { ALL_TENANTS } from '../../common/plugin/login-name.js';
 import { DEFAULT_TENANT } from '../../common/plugin/plugin.js';
+import { isAccepted } from './consent.js';
 import { type Consequence, consequencesOf, type Effect, type Forecast } from './consequences.js';
 
 type Awaitable<T> = T | Promise<T>;
@@ -259,7 +260,7 @@ async function requireConsent(changes: readonly Change[], { accept, force }: Con
   if (accept === undefined && (force || changes[0]!.isDeletion)) return {};
   const all = consequencesOf(await effectsOf(changes, accept !== undefined));
   const unseen = all.filter(one =>
-    accept ? !accept.includes(one.id) : one.kind === 'deletes' || one.needsForce,
+    accept ? !isAccepted(one, accept) : one.kind === 'deletes' || one.needsForce,
   );
   if (unseen.some(({ isStated }) => !isStated)) throw new ConsentError(accept ? all : unseen);
   changes[0]!.warnings.push(...unseen.map(({ text }) => text));

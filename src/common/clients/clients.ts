@@ -56,6 +56,8 @@ export interface Clients {
   kick(filter: ClientFilter, options?: KickOptions): Promise<Kicked>;
   /** Disconnects a client if it is connected, and deletes its session. Fails with `not-found` if there is neither. */
   endSession(client: ClientName): Promise<void>;
+  /** Lets a stored session end once its client has been offline for this long. A connected client keeps its expiry. */
+  shortenExpiry(client: ClientName, seconds: number): Promise<void>;
   /** Ends a tenant's abandoned sessions that receive a topic, or all of them. A dry run only counts them. */
   endAbandoned(request: AbandonedQuery): Promise<Abandoned>;
   /** Gives stored sessions another owner. Their queues, subscriptions and connections stay. */

@@ -52,6 +52,11 @@ export function foldingText(changingIds: number): string {
   return `${subject} taken for changing ids, of which only the latest of each device is judged`;
 }
 
+/** Says that ids which could not be folded may make the counts of devices too high. */
+export function replacedText(ids: number): string {
+  return `${ids.toLocaleString('en-US')} client ${ids === 1 ? 'id' : 'ids'} may have been replaced by later ones, so there may be fewer devices than ids`;
+}
+
 /** Returns the longest silence that is expected of a device, and says where that figure comes from. */
 export function expectationText({ expected }: Device): string | undefined {
   if (expected === undefined) return undefined;

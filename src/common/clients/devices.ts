@@ -83,6 +83,10 @@ export const deviceRanking = model('DeviceRanking', {
     changingIds: z
       .int()
       .describe('The client ids that are taken for changing ids. The view `changing-ids` lists them.'),
+    possiblyReplaced: z
+      .int()
+      .describe('The client ids that have `possiblyReplacedBy`. Each counts as a device.'),
+    overduePossiblyReplaced: z.int().describe('Those of them that are overdue.'),
     recorded: z.int().describe('The client ids that have a past connection on record.'),
     recordedConnected: z.int().describe('The recorded client ids that are connected.'),
     gone: z.int().describe('The devices that have left, and are connected to no answering node.'),

@@ -46,7 +46,10 @@ export function silenceOf(missing: readonly string[]): string {
   return `${isOne ? 'node' : 'nodes'} ${missing.join(', ')} did not answer or ${isOne ? 'runs' : 'run'} an older release`;
 }
 
-/** Names the permission to take the jobs of a queue. */
+/** The beginning of an explanation that names a `deny` rule. */
+export const DENY_RULE = 'the rule "deny ';
+
+/** Names the permissions to join a queue and to read its jobs. */
 export function workerRightsText({
   name,
   filter,
@@ -54,5 +57,5 @@ export function workerRightsText({
   readonly name: string;
   readonly filter: string;
 }): string {
-  return `a worker needs the rule "allow subscribe $queue/${name}", or the right to publish to ${filter}`;
+  return `a worker needs the rules "allow subscribe $queue/${name}" and "allow subscribe ${filter}"`;
 }

@@ -2,6 +2,7 @@
 import type { Command } from 'commander';
 import type { InputOf, ResultOf, RouteName } from '../../admin/api/calls.js';
 import { call } from '../../admin/api/io/client.js';
+import { hasOutgrown } from '../../admin/control/consent.js';
 import { type Consequence, countText, type Forecast } from '../../admin/control/consequences.js';
 import { clean } from '../../admin/control/finding.js';
 import { ShoalError } from '../../common/base/errors.js';
@@ -86,18 +87,22 @@ export async function changeSetting<Name extends RouteName>(
     }
 }
 
-/** Throws unless the operator accepts a deletion, at a terminal or with `--yes`. `count` runs only for the question. */
+/**
+ * Throws unless the operator accepts a deletion, at a terminal or with `--yes`. `count` runs only for the question, and after
+ * the answer, because the number may have outgrown it.
+ */
 export async function confirmDeletion(
   effect: string,
   { yes }: ConsentOptions,
   count?: () => Promise<number>,
 ): Promise<void> {
-  if (
-    yes ||
-    (process.stdin.isTTY &&
-      (await agrees(`${effect}${count ? ` (${await count()} now)` : ''}; go on? [y/N] `)))
-  )
-    return;
+  if (yes) return;
+  for (let shown: number[] | undefined; process.stdin.isTTY;) {
+    const present = count ? [await count()] : [];
+    if (shown && !hasOutgrown(shown, present)) return;
+    if (!(await agrees(`${effect}${count ? ` (${present[0]} now)` : ''}; go on? [y/N] `))) break;
+    shown = present;
+  }
   throw refused(`nothing was deleted: ${effect}`, 'To accept that, add --yes.');
 }
 

@@ -2,14 +2,13 @@
  * The dashboard shows what a change costs, and does no more than it has shown. With `SHOALMQ_SCREENSHOTS=FOLDER` the pages are
  * saved there as pictures.
  */
-import { join } from 'node:path';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { ApiClient } from '../../support/e2e/api-client.js';
 import { Broker } from '../../support/e2e/broker.js';
 import { connect, cutAllClients } from '../../support/e2e/client/client.js';
-import { DEADLINE_MS } from '../../support/e2e/deadline.js';
-import { QUIET } from '../../support/long/browser.js';
+import { DEADLINE_MS, eventually } from '../../support/e2e/deadline.js';
+import { QUIET, savePictures } from '../../support/long/browser.js';
 import { findProgram, lacksProgram } from '../../support/requirements.js';
 import { runInProcess } from '../../support/unit/program/cli/in-process.js';
 
@@ -37,6 +36,17 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', { tags: ['smoke'] }, 
   const logIn = (more = {}) =>
     connect(broker, { version: 5, username: 'acme/ann', password: 'sesame', clientId: 'lamp', ...more });
 
+  async function publish(topic: string, count: number, tenant = 'acme'): Promise<void> {
+    for (let sent = 0; sent < count; sent++)
+      await api.send(`POST /api/v1/publish?tenant=${tenant}`, { topic, payload: 'x', qos: 1 });
+  }
+
+  async function leaveSession(clientId: string): Promise<void> {
+    const client = await logIn({ clientId, clean: false, expiry: 3_600 });
+    await client.subscribe(clientId, { qos: 1 });
+    await client.disconnect();
+  }
+
   async function visit(address: string, ...buttons: string[]): Promise<void> {
     await page.goto(new URL('#/nothing', page.url()).href);
     await sees('There is no such page');
@@ -45,8 +55,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', { tags: ['smoke'] }, 
   }
 
   async function picture(name: string): Promise<void> {
-    const folder = process.env.SHOALMQ_SCREENSHOTS;
-    if (folder !== undefined) await page.screenshot({ path: join(folder, `consequences-${name}.png`) });
+    await savePictures(page, `consequences-${name}`);
   }
 
   beforeAll(async () => {
@@ -106,6 +115,52 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', { tags: ['smoke'] }, 
     expect((await get('retained?tenant=acme')).items).toHaveLength(1);
   });
 
+  it('deletes only the dead letters that it has counted', async () => {
+    const letters = async () => (await get('dead-letters?tenant=other')).items[0]?.messages;
+    const giveUp = async (jobs: number, total: number) => {
+      await publish('stale', jobs, 'other');
+      await eventually(async () => expect(await letters()).toBe(total));
+    };
+    await api.send('PUT /api/v1/queues/stale?tenant=other', { filter: 'stale', ageSecondsMax: 1 });
+    await giveUp(1, 1);
+    await visit('dead-letters?tenant=other', 'Delete all');
+    await sees('This deletes 1 dead letter');
+    await giveUp(4, 5);
+    await picture('dead-letters');
+    await dialog().getByRole('button', { name: 'Delete all' }).click();
+    await sees('Deleted 1 dead letter.');
+    expect(await letters()).toBe(4);
+  });
+
+  it('asks again if the retained messages have more than doubled', async () => {
+    const retain = (topic: string) =>
+      api.send('POST /api/v1/publish?tenant=other', { topic, payload: 'x', qos: 1, retain: true });
+    await retain('a');
+    await visit('retained?tenant=other&filter=%23', 'Delete all that match');
+    await sees('This deletes 1 retained message');
+    for (const topic of ['b', 'c']) await retain(topic);
+    await press('Delete all that match');
+    await sees('This deletes 3 retained messages');
+    await picture('grown-retained');
+    expect((await get('retained?tenant=other')).items).toHaveLength(3);
+    await retain('d');
+    await press('Delete all that match');
+    await sees('Deleted 4 retained messages');
+  });
+
+  it("asks again if a session's queue has more than doubled", async () => {
+    await leaveSession('piling');
+    await publish('piling', 1);
+    await visit('client?id=piling&of=acme', 'End session');
+    await dialog().getByText('1 queued message').waitFor();
+    await publish('piling', 2);
+    await dialog().getByRole('button', { name: 'End session' }).click();
+    await dialog().getByText('3 queued messages').waitFor();
+    await picture('grown-session');
+    await dialog().getByRole('button', { name: 'End session' }).click();
+    await sees('The session of piling was deleted');
+  });
+
   it('asks before a limit ends sessions', async () => {
     await (await logIn({ clientId: 'sleeper', clean: false, expiry: 3_600 })).disconnect();
     await visit('tenant?name=acme');
@@ -116,6 +171,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', { tags: ['smoke'] }, 
     expect((await get('tenants/acme')).limits).toEqual({});
     await press('Save anyway');
     await sees('Saved 1 setting');
+    expect((await get('clients/sleeper?tenant=acme')).expirySeconds).toBe(1_800);
   });
 
   it("says that a tenant's allow cannot lift a denial for all tenants", async () => {
@@ -160,7 +216,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', { tags: ['smoke'] }, 
     await picture('no-rules');
   });
 
-  it('asks again if a tenant has got a queue since its dialog was opened', async () => {
+  it('asks again if a tenant has got a queue or many more jobs since its dialog was opened', async () => {
     await logIn();
     await visit('tenant?name=acme', 'Delete');
     await sees(/1 job queue .*: crew/);
@@ -170,6 +226,9 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', { tags: ['smoke'] }, 
     await press('Delete');
     await sees(/2 job queues .*: crew, late/);
     await picture('grown-tenant');
+    await publish('late', 2);
+    await press('Delete');
+    await sees('Deletes 3 jobs');
     expect((await get('tenants/acme')).state).toBe('active');
     await press('Delete');
     await sees('The tenant acme was deleted');

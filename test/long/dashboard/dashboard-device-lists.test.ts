@@ -126,7 +126,13 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the lists of devices on 
 
   it('leads from the Overview to the reason why its counts are incomplete', async () => {
     await brokers[2]?.kill9();
+    if (nodeCount > 1) expect((await send('GET /api/v1/status')).health).not.toBe('green');
     await visit('');
+    if (nodeCount > 1) {
+      await sees('because c did not answer');
+      expect(await page.getByText('Healthy').count()).toBe(0);
+      await picture('silent-node');
+    }
     await page.getByRole('navigation', { name: 'Devices' }).getByRole('link', { name: 'incomplete' }).click();
     await sees(nodeCount === 1 ? 'has lost records in a crash' : 'It is unknown which devices are gone');
     await picture('incomplete');

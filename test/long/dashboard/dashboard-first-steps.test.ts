@@ -11,7 +11,7 @@ import { chromium } from 'playwright-core';
 import { expect, it, onTestFinished } from 'vitest';
 import { freePort } from '../../support/e2e/broker.js';
 import { DEADLINE_MS, eventually } from '../../support/e2e/deadline.js';
-import { QUIET } from '../../support/long/browser.js';
+import { QUIET, savePictures } from '../../support/long/browser.js';
 import { findProgram, lacksProgram } from '../../support/requirements.js';
 
 const PORT_KEYS = ['admin', 'metrics', 'listeners.tcp', 'listeners.ws', 'listeners.tls'];
@@ -56,10 +56,10 @@ it.skipIf(lacksProgram('chromium', 'openssl', 'mosquitto_sub'))(
     const dialog = page.getByRole('dialog');
     const press = (name: string, within = page.locator('main')) =>
       within.getByRole('button', { name, exact: true }).click();
+    let pictures = 0;
     const linesAfter = async (done: number) => {
       await steps.getByText(`${done} of 5 done`).waitFor();
-      const folder = process.env.SHOALMQ_SCREENSHOTS;
-      if (folder !== undefined) await page.screenshot({ path: join(folder, `steps-${done}.png`) });
+      await savePictures(page, `steps-${++pictures}-${done}`);
       return steps.locator('[open] pre').allTextContents();
     };
     const startBroker = async (command: string) => {
@@ -89,6 +89,17 @@ it.skipIf(lacksProgram('chromium', 'openssl', 'mosquitto_sub'))(
     await press('Add this rule');
     await steps.getByText('trial').waitFor();
     await press('Add this rule anyway');
+    await linesAfter(2);
+    await terminal.run('npx shoalmq acl delete --all-tenants --yes');
+    await steps.getByText('No rule gives a device topics of its own').waitFor();
+    await linesAfter(1);
+    await press('Add this rule');
+    await linesAfter(2);
+    await terminal.run('npx shoalmq acl unmatched allow --all-tenants');
+    await linesAfter(1);
+    expect(await steps.getByRole('button', { name: 'Add this rule' }).count()).toBe(0);
+    await press('Deny all other topics');
+    await press('Deny all other topics anyway');
     expect(String(await linesAfter(2))).not.toContain('openssl');
 
     await steps.getByLabel('Name or address').fill('mqtts://localhost:8883');
@@ -101,6 +112,11 @@ it.skipIf(lacksProgram('chromium', 'openssl', 'mosquitto_sub'))(
     writeFileSync(join(terminal.folder, 'shoalmq.yaml'), file);
     broker.kill();
     await once(broker, 'exit');
+    const exposed = await startBroker(`${start} --set listeners.ws.host=0.0.0.0`);
+    await steps.getByText('take passwords from other machines without TLS: ws.').waitFor();
+    await linesAfter(2);
+    exposed.kill();
+    await once(exposed, 'exit');
     await startBroker(start);
 
     await press('Hide first steps');

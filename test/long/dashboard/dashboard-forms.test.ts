@@ -378,7 +378,7 @@ describe.skipIf(lacksProgram('chromium'))('the form', () => {
     await openDialog('users', 'Allow unmatched topics');
     await picture();
     await save('Allow unmatched topics');
-    await sees('Topics that no rule matches are allowed in the tenant acme.');
+    await sees('Topics that no rule matches are allowed for all tenants.');
     expect(await get('access-rules/unmatched')).toMatchObject({ tenants: [], allowing: ['acme'] });
     await openDialog('users', 'Deny unmatched topics');
     await picture();

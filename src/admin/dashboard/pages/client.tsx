@@ -11,6 +11,7 @@ import { amountOf } from '../values/amounts.js';
 import { payloadOf } from '../values/bytes.js';
 import { FieldError } from '../values/field-errors.js';
 import { count, plural, protocolName, size, visible } from '../values/format.js';
+import { Deletion } from '../widgets/deletion.js';
 import { Amount, Dialog, Input, QosSelect, type Values } from '../widgets/forms.js';
 import {
   Await,
@@ -133,19 +134,23 @@ function Actions(props: ClientProps & { readonly client: ClientDetails | undefin
         </Dialog>
       )}
       {client && (
-        <Dialog
+        <Deletion
           action="End session"
           title="Delete this session?"
           tenant={tenant}
+          target={id}
+          count={signal => read('GET /api/v1/clients/:id', { id, tenant }, signal)}
+          countsOf={one => [one.subscriptionCount, one.queuedMessages]}
           onSubmit={endSession}
-          isDangerous
         >
-          <p>
-            This disconnects the client, and deletes{' '}
-            <strong>{plural(client.subscriptionCount, 'subscription')}</strong> and{' '}
-            <strong>{plural(client.queuedMessages, 'queued message')}</strong>.
-          </p>
-        </Dialog>
+          {({ subscriptionCount, queuedMessages }) => (
+            <p>
+              This disconnects the client, and deletes{' '}
+              <strong>{plural(subscriptionCount, 'subscription')}</strong> and{' '}
+              <strong>{plural(queuedMessages, 'queued message')}</strong>.
+            </p>
+          )}
+        </Deletion>
       )}
       <NewBan clientId={id} tenant={tenant} />
     </>

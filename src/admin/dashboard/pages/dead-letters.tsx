@@ -43,9 +43,15 @@ export function KeptLetters({
   );
 }
 
-export async function countLetters({ tenant, source }: Source, signal: AbortSignal) {
-  const { items, missing } = await read('GET /api/v1/dead-letters', { tenant }, signal);
-  return { letters: items.find(one => one.source === source)?.messages ?? 0, missing };
+interface Loss {
+  readonly letters: number;
+  /** The deletion takes no later letter. */
+  readonly selection?: string | undefined;
+}
+
+async function countLetters({ tenant, source }: Source, signal: AbortSignal) {
+  const { items, ...rest } = await read('GET /api/v1/dead-letters', { tenant, source }, signal);
+  return { letters: items[0]?.messages ?? 0, ...rest };
 }
 
 function Sources(): VNode {
@@ -200,9 +206,10 @@ function Actions(
     );
     return `Sent ${letters} again.`;
   };
-  const remove = async (_loss: unknown, _version: unknown, onProgress: (text: string) => void) => {
+  const remove = async ({ selection }: Loss, _version: unknown, onProgress: (text: string) => void) => {
     const letters = await change(
-      cursor => call('DELETE /api/v1/dead-letters/messages', { tenant, source, number, cursor }),
+      (cursor = selection) =>
+        call('DELETE /api/v1/dead-letters/messages', { tenant, source, number, cursor }),
       count => onProgress(`Deleted ${plural(count, 'dead letter')} so far…`),
     );
     return `Deleted ${letters}.`;
@@ -220,7 +227,7 @@ function Actions(
         <p>No other subscriber gets them again. A message that still fails comes back here.</p>
         <Receivers tenant={tenant} source={source} />
       </Dialog>{' '}
-      <Deletion
+      <Deletion<Loss>
         action={`Delete${all}`}
         title={`Delete ${which}?`}
         tenant={tenant}
@@ -231,6 +238,7 @@ function Actions(
         {({ letters }) => (
           <p>
             This deletes <strong>{plural(letters, 'dead letter')}</strong>, and cannot be undone.
+            {number === undefined && ' Those that arrive meanwhile are kept.'}
           </p>
         )}
       </Deletion>

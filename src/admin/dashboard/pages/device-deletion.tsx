@@ -56,6 +56,7 @@ export function DeviceDeletion({ action, ...selection }: Selection & { readonly 
       tenant={selection.tenant}
       target={selection.prefix}
       count={signal => countLoss(selection, signal)}
+      countsOf={({ counts, overdue }) => [counts.recorded, counts.recordedConnected, overdue.total]}
       onSubmit={loss => forget(selection, loss)}
     >
       {loss => <Preview loss={loss} namesTenants={selection.tenant === undefined} />}

@@ -7,7 +7,7 @@ import { useLoad } from '../loading.js';
 import { call } from '../requests.js';
 import { useHasSeveralNodes, useSession } from '../session.js';
 import { plural, visible } from '../values/format.js';
-import { DeviceState, foldedText, periodText, STATUSES } from '../widgets/devices.js';
+import { DeviceState, foldedText, periodText, STATUSES, statusOf } from '../widgets/devices.js';
 import { Dialog } from '../widgets/forms.js';
 import { Await, Card, Link, Name, Notice, When } from '../widgets/layout.js';
 import { Table } from '../widgets/table.js';
@@ -16,7 +16,7 @@ import { RuleFromEstimate } from './overdue-rules.js';
 
 /** Renders the state of a device and its last connections to any node. */
 export function DeviceHistory({ id, tenant }: { readonly id: string; readonly tenant: string }): VNode {
-  const loaded = useLoad('GET /api/v1/devices/:id', { id, tenant });
+  const loaded = useLoad('GET /api/v1/devices/:id', { id, tenant, fold: true });
   const { mayChange } = useSession();
   const forget = async () => {
     const { missing } = await call('DELETE /api/v1/devices/:id', { id, tenant });
@@ -95,10 +95,16 @@ function Expectation(props: { readonly device: Device }): VNode | null {
       </p>
     );
   if (expected === undefined) return null;
-  const { status, source, prefix, dueAtMs } = expected;
+  const { source, prefix, dueAtMs } = expected;
+  const status = statusOf(expected, props.device);
   const due = <When atMs={dueAtMs} />;
   const verdict = {
     'on-time': 'This device is on time.',
+    replaced: (
+      <>
+        This id is not late yet, but its device may have the id <Name text={later ?? ''} /> now.
+      </>
+    ),
     overdue: (
       <>
         This device became overdue {due}

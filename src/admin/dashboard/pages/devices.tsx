@@ -4,6 +4,7 @@ import {
   foldingText,
   isTrafficView,
   noDeviceText,
+  replacedText,
   sharingText,
   TRAFFIC_VIEWS,
   type TrafficView,
@@ -136,6 +137,7 @@ function Coverage({ view, ranking, hasMore }: RankingProps & { readonly hasMore:
               <a href={linkWith({ view: 'changing-ids' })}>{foldingText(counts.changingIds)}</a>.{' '}
             </>
           )}
+      {counts.possiblyReplaced > 0 && `${replacedText(counts.possiblyReplaced)}. `}
       The records began <When atMs={recordedSinceMs} />.{' '}
       {total > items.length && `These are the first ${count(items.length)} of ${count(total)}. `}
       {total > items.length && hasMore && <a href={linkWith({ more: 'true' })}>Show more</a>}

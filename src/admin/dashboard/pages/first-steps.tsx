@@ -19,6 +19,7 @@ import {
   loginAndTlsCheck,
   type Nodes,
   type RuleList,
+  reachOf,
   subscribeCommand,
   TLS_LINES,
   topicsCheck,
@@ -66,7 +67,7 @@ export function useFirstSteps(nodes: Nodes | undefined): {
 }
 
 function FirstSteps({ nodes }: { readonly nodes: Nodes }): VNode | null {
-  const users = useLoad('GET /api/v1/users', { limit: 1 }).data;
+  const users = useLoad('GET /api/v1/users', { limit: LISTS_MAX }).data;
   const backups = useLoad('GET /api/v1/backups', {}).data;
   const unmatched = useLoad('GET /api/v1/access-rules/unmatched', {}).data;
   const rules = useLoad('GET /api/v1/access-rules', { limit: LISTS_MAX }).data;
@@ -78,8 +79,8 @@ function FirstSteps({ nodes }: { readonly nodes: Nodes }): VNode | null {
     { title: 'Add a user', ...userCheck(nodes, users.items.length > 0), body: <UserStep /> },
     {
       title: 'Give each device its own topics',
-      ...topicsCheck(nodes, unmatched.tenants, rules.items),
-      body: <TopicsStep lists={rules.items} />,
+      ...topicsCheck(nodes, unmatched.tenants, rules.items, rules.cursor ? [] : users.items),
+      body: <TopicsStep lists={rules.items} denies={unmatched.tenants.includes(ALL_TENANTS)} />,
     },
     {
       title: 'Require a login, and serve other machines with TLS',
@@ -137,12 +138,22 @@ function UserStep(): VNode {
   );
 }
 
-/** The rule goes behind those that all clients of all tenants have already. */
-function TopicsStep({ lists }: { readonly lists: readonly RuleList[] }): VNode {
+/** The rule goes behind those that all clients of all tenants have already, but before a denial of everything. */
+function TopicsStep({
+  lists,
+  denies,
+}: {
+  readonly lists: readonly RuleList[];
+  readonly denies: boolean;
+}): VNode {
   const list = lists.find(({ tenant, kind }) => tenant === ALL_TENANTS && kind === 'all');
-  const rules = parseRules([...(list?.rules ?? []).map(ruleLine), DEVICE_RULE].join('\n'));
+  const [lines, reach] = [list?.rules.map(ruleLine) ?? [], reachOf(list?.rules ?? [])];
+  const isStored = lines.slice(0, reach).includes(DEVICE_RULE);
+  const rules = parseRules(lines.toSpliced(reach, 0, DEVICE_RULE).join('\n'));
   const add = (_: Values, ifMatch: string | undefined, accept: string) =>
     call('PUT /api/v1/access-rules/all-tenants/all', { body: { rules }, ifMatch, accept });
+  const deny = (_: Values, _version: unknown, accept: string) =>
+    call('PUT /api/v1/access-rules/unmatched', { body: { scope: ALL_TENANTS }, accept });
   return (
     <>
       <p>
@@ -150,7 +161,11 @@ function TopicsStep({ lists }: { readonly lists: readonly RuleList[] }): VNode {
         <code>devices/ann/</code>, in any tenant. All other topics are denied from then on, so give a backend
         its own rules under <Link to="users">Users</Link>.
       </p>
-      <Form action="Add this rule" version={list?.version ?? NO_VERSION} onSubmit={add} isStacked />
+      {!isStored && (
+        <Form action="Add this rule" version={list?.version ?? NO_VERSION} onSubmit={add} isStacked />
+      )}
+      {isStored && <p>This rule is stored{denies ? '' : ', but the other topics are still allowed'}.</p>}
+      {isStored && !denies && <Form action="Deny all other topics" onSubmit={deny} isStacked />}
     </>
   );
 }
@@ -196,7 +211,8 @@ function TlsStep({
       )}
       <p>
         Put these lines into <code>shoalmq.yaml</code> in that folder, or merge them into the file that you
-        have, without <code>auth.anonymous</code>. They keep the ports without TLS on this machine.
+        have, without <code>auth.anonymous</code>. They keep the ports without TLS on this machine, unless an
+        option or an environment variable sets their <code>host</code>.
       </p>
       <Lines text={TLS_LINES} />
       <p>

@@ -1,8 +1,8 @@
-import type { VNode } from 'preact';
+import type { ComponentChildren, VNode } from 'preact';
 import { duration } from '../../../common/base/duration.js';
 import type { ResultOf } from '../../api/calls.js';
 import { useLoad } from '../loading.js';
-import { linkWith } from '../location.js';
+import { linkTo, linkWith } from '../location.js';
 import { NO_RESPONSE } from '../requests.js';
 import { type PageProps, useSession } from '../session.js';
 import { subscribeCommand } from '../values/first-steps.js';
@@ -61,7 +61,7 @@ export function OverviewPage({ params: { seconds = '900' } }: PageProps): VNode 
         {steps.button}
         <Tabs label="Period" options={SPANS} current={seconds} linkOf={one => linkWith({ seconds: one })} />
       </Heading>
-      <HealthPanel about={about} />
+      <HealthPanel about={about} missing={stats.data?.missing ?? []} />
       <Await loaded={stats}>
         {report => (
           <>
@@ -110,8 +110,15 @@ function Tiles({
 }: Pick<Stats, 'total'> & { readonly bridgeDrops: readonly Drop[] }): VNode {
   const sum = (drops: readonly Drop[]) => drops.reduce((all, [, messages]) => all + messages, 0);
   const byBridges = bridgeDrops.length === 0 ? '' : `, and ${count(sum(bridgeDrops))} by bridges`;
-  const tiles = [
-    ['Connected clients', count(total.connections), `${count(total.offlineSessions)} more offline`],
+  const clients = (params: Record<string, string>, text: string) => (
+    <a href={linkTo('clients', params)}>{text}</a>
+  );
+  const tiles: (readonly [label: string, value: string, note: ComponentChildren])[] = [
+    [
+      'Connected clients',
+      count(total.connections),
+      clients({ connected: 'false' }, `${count(total.offlineSessions)} more offline`),
+    ],
     ['Received', `${compact(total.messagesReceivedRate)}/s`, `${size(total.bytesReceivedRate)}/s`],
     ['Sent', `${compact(total.messagesSentRate)}/s`, `${size(total.bytesSentRate)}/s`],
     [
@@ -119,7 +126,7 @@ function Tiles({
       `${compact(total.messagesDroppedRate)}/s`,
       `${count(sum(nodeDrops(total.dropped)))} so far${byBridges}`,
     ],
-    ['Queued', count(total.queuedMessages), 'in stored sessions'],
+    ['Queued', count(total.queuedMessages), clients({ view: 'queues' }, 'in stored sessions')],
     ['Retained', count(total.retainedMessages), 'topics'],
     ['Time to acknowledge', ...latencyTexts(total.acknowledgementLatency)],
     ['Time to deliver', ...latencyTexts(total.deliveryLatency)],

@@ -3,7 +3,7 @@ import { duration } from '../../../common/base/duration.js';
 import { NO_VERSION } from '../../../common/base/no-version.js';
 import { workerRightsText } from '../../../common/clients/words.js';
 import type { ItemOf } from '../../api/calls.js';
-import { blockingKeyText, declarationOf } from '../../ops/queues/settings.js';
+import { blockingKeyText, declarationOf, unwantedRemedy } from '../../ops/queues/settings.js';
 import { useLoad } from '../loading.js';
 import { ConflictError, call } from '../requests.js';
 import { useSession } from '../session.js';
@@ -92,15 +92,20 @@ function QueueCard({ queue, letters }: { readonly queue: Queue; readonly letters
       {problem && <Notice tone="bad">{visible(problem)}</Notice>}
       {queue.workerProblem === 'failing' && <Notice tone="bad">The workers fail every job.</Notice>}
       {queue.workerProblem === 'absent' && (
-        <Notice tone="warn">Jobs wait, and no worker is connected.</Notice>
+        <Notice tone="warn">
+          Jobs wait, and no worker is connected. Where access rules apply, {visible(workerRightsText(queue))}.
+        </Notice>
       )}
-      {oldest?.isUnwanted && <Notice tone="warn">No member can take the oldest job.</Notice>}
+      {oldest?.isUnwanted && (
+        <Notice tone="warn">No member can take the oldest job. {visible(unwantedRemedy(queue))}</Notice>
+      )}
       {blockingKey && (
         <Notice tone="warn">In this queue, {visible(blockingKeyText(queue.order, blockingKey))}.</Notice>
       )}
       <Facts
         facts={{
           Filter: <Name text={queue.filter} />,
+          'Workers subscribe to': <Name text={`$share/${name}/${queue.filter}`} />,
           'Order of jobs': ORDERS[queue.order],
           Tenant: <Name text={tenant} />,
           Node: queue.node,

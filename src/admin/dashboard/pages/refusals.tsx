@@ -1,8 +1,10 @@
 import type { VNode } from 'preact';
 import type { RefusalKind, RefusalsReport, RefusedClient } from '../../../common/clients/refusals.js';
-import { useLoad } from '../loading.js';
+import { splitLogin } from '../../../common/plugin/login-name.js';
+import { NEVER, useLoad } from '../loading.js';
 import { linkWith } from '../location.js';
 import { type PageProps, useHasSeveralNodes, useSession } from '../session.js';
+import type { Nodes } from '../values/first-steps.js';
 import { count, plural, visible } from '../values/format.js';
 import { Input, Tabs } from '../widgets/forms.js';
 import { Await, Badge, Card, ClientLink, EmptyCard, Heading, Name, When } from '../widgets/layout.js';
@@ -22,6 +24,7 @@ export function RefusalsPage({ params: { kind: chosen = '', text = '' } }: PageP
   const { tenant, caller } = useSession();
   const kind = Object.hasOwn(KINDS, chosen) ? (chosen as RefusalKind) : undefined;
   const loaded = useLoad('GET /api/v1/refusals', { tenant, kind, contains: text });
+  const stats = useLoad('GET /api/v1/stats', caller.tenant === undefined ? {} : undefined, NEVER);
   const about = `The causes of the last day, on all running nodes.${caller.tenant === undefined ? '' : " A client that fails to authenticate has no tenant, so only the broker's operators see it."}`;
   const empty = (
     <EmptyCard title={text === '' && kind === undefined ? 'Nothing was refused' : 'No refusal matches'}>
@@ -32,7 +35,7 @@ export function RefusalsPage({ params: { kind: chosen = '', text = '' } }: PageP
   const cards = (items: readonly Refusal[]) =>
     items
       .toSorted((one, other) => Number(isOngoing(other)) - Number(isOngoing(one)) || other.count - one.count)
-      .map(one => <Cause key={keyOf(one)} refusal={one} />);
+      .map(one => <Cause key={keyOf(one)} refusal={one} nodes={stats.data?.nodes ?? []} />);
   const field = (
     <Input label="Client id, user, address or topic contains" name="text" placeholder="10.1.4." />
   );
@@ -53,7 +56,7 @@ export function RefusalsPage({ params: { kind: chosen = '', text = '' } }: PageP
   );
 }
 
-function Cause({ refusal }: { readonly refusal: Refusal }): VNode {
+function Cause({ refusal, nodes }: { readonly refusal: Refusal; readonly nodes: Nodes }): VNode {
   const { kind, tenant, reasonCode, cause, remedy, clients, firstAtMs } = refusal;
   const [, title = cause, detail] = /^(.+?) \((.+)\)$/s.exec(cause) ?? [];
   const unlisted = clients.reduce((rest, client) => rest - client.count, refusal.count);
@@ -78,8 +81,8 @@ function Cause({ refusal }: { readonly refusal: Refusal }): VNode {
           <Name text={detail} />
         </p>
       )}
-      <p class="finding accent">{remedy}</p>
-      <Table rows={clients} keyOf={(_, at) => at} columns={useColumns(refusal)} empty={null} />
+      <p class="finding accent">{visible(remedy)}</p>
+      <Table rows={clients} keyOf={(_, at) => at} columns={useColumns(refusal, nodes)} empty={null} />
       {unlisted > 0 && (
         <p class="muted">Other clients had {plural(unlisted, 'more refusal')}. Search to find one of them.</p>
       )}
@@ -87,12 +90,17 @@ function Cause({ refusal }: { readonly refusal: Refusal }): VNode {
   );
 }
 
-function useColumns({ kind, tenant, clients }: Refusal): (Column<RefusedClient> | false)[] {
+function useColumns({ kind, tenant, clients }: Refusal, nodes: Nodes): (Column<RefusedClient> | false)[] {
+  // A client that has failed to log in has no tenant, but its listener or its login names the one that it has meant.
+  const claimedTenant = ({ listener, node, user }: RefusedClient) =>
+    nodes.find(({ name }) => name === node)?.listeners.find(({ name }) => name === listener)?.details
+      ?.tenant ?? splitLogin(user).tenant;
   const has = (field: keyof RefusedClient) => clients.some(client => client[field]);
   return [
     has('clientId') && {
       title: 'Client id',
-      cell: ({ clientId }) => clientId && <ClientLink clientId={clientId} tenant={tenant} />,
+      cell: one =>
+        one.clientId && <ClientLink clientId={one.clientId} tenant={tenant ?? claimedTenant(one)} />,
     },
     has('user') && { title: 'User', cell: ({ user }) => <Name text={user} /> },
     { title: 'Address', cell: ({ address }) => address },

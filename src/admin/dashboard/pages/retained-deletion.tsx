@@ -80,6 +80,7 @@ export function RetainedDeletion(
       tenant={tenant}
       target={JSON.stringify(selection)}
       count={signal => countLoss(selection, signal)}
+      countsOf={({ messages }) => [messages]}
       onSubmit={onSubmit}
     >
       {({ messages, examples }) => (

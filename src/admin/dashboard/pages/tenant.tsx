@@ -4,6 +4,7 @@ import { SECTIONS, SETTINGS, type Section } from '../../../broker/tenants/settin
 import { RESOURCES } from '../../../broker/tenants/tenants.js';
 import { unitOf } from '../../../common/base/units.js';
 import { awaitDeletion, type InputOf, type ResultOf } from '../../api/calls.js';
+import type { Forecast } from '../../control/consequences.js';
 import { useLoad } from '../loading.js';
 import { goTo, useUnsavedEdits } from '../location.js';
 import { call } from '../requests.js';
@@ -42,7 +43,7 @@ export function useMayManage(): boolean {
 interface TenantProps {
   readonly row: Tenant;
   /** Changes the tenant. */
-  readonly change: (changes: Changes, ifMatch?: string, accept?: string) => Promise<unknown>;
+  readonly change: (changes: Changes, ifMatch?: string, accept?: string) => Promise<Forecast>;
 }
 
 /** The texts that the operator has entered and not saved yet, by the paths of their settings. */
@@ -163,9 +164,10 @@ function SettingsForm({ row, change, edits, setEdits }: TenantProps & EditProps)
       changes[section] = { ...changes[section], [key]: parseSetting(section, key, text) };
     }
     if (edited === 0) return 'No setting was edited.';
-    await change(changes, otherVersion ?? (await versionToReplace(row, Object.keys(edits), seen)), accept);
+    const version = otherVersion ?? (await versionToReplace(row, Object.keys(edits), seen));
+    const { warnings = [] } = await change(changes, version, accept);
     setEdits(() => ({}));
-    return `Saved ${plural(edited, 'setting')} of the tenant ${row.name}.`;
+    return [`Saved ${plural(edited, 'setting')} of the tenant ${row.name}.`, ...warnings].join(' ');
   };
   const cards = SECTIONS.map(section => (
     <Card key={section} title={HEADINGS[section][0]}>

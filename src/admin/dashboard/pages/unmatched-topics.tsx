@@ -23,17 +23,21 @@ function ScopeSelect({ scopes }: ChangeProps): VNode {
   );
 }
 
-/** Says which tenants deny the topics that no rule allows, and lets an administrator change that. */
+/** Says which tenants deny the topics that no rule allows and which do not, and lets an administrator change that. */
 export function UnmatchedTopics({
   loaded,
 }: {
   readonly loaded: Loaded<ResultOf<'GET /api/v1/access-rules/unmatched'>>;
 }): VNode | null {
-  const { mayChange, caller } = useSession();
+  const { mayChange, caller, tenant } = useSession();
   if (!loaded.data?.isInEffect) return null;
-  const { tenants, allowing } = loaded.data;
+  const { tenants } = loaded.data;
   // No tenant is an exception while all of them deny.
   const denying = tenants.includes(ALL_TENANTS) ? [ALL_TENANTS] : tenants;
+  // A tenant that has never had a rule is on neither list, and allows these topics too.
+  const allowing = tenant === undefined ? [...new Set([...loaded.data.allowing, ALL_TENANTS])] : [tenant];
+  const allows = tenant === undefined ? !tenants.includes(ALL_TENANTS) : denying.length === 0;
+  const others = denying.length === 0 ? 'for all tenants' : 'in all other tenants';
   const changeable = (scopes: readonly string[]) =>
     scopes.filter(scope => mayChange && scope === (caller.tenant ?? scope));
   return (
@@ -44,9 +48,11 @@ export function UnmatchedTopics({
           <Allowing scopes={changeable(denying)} />
         </div>
       )}
-      {allowing.length > 0 && (
+      {allows && (
         <div class="unmatched">
-          <span>Topics that no rule matches are allowed {placeOf(allowing)}.</span>
+          <span>
+            Topics that no rule matches are allowed {tenant === undefined ? others : placeOf(allowing)}.
+          </span>
           <Denying scopes={changeable(allowing)} />
         </div>
       )}
@@ -73,6 +79,12 @@ function Allowing({ scopes }: ChangeProps): VNode | null {
     >
       <ScopeSelect scopes={scopes} />
       <p>Every client can then use each topic that no rule denies, until you deny unmatched topics again.</p>
+      {scopes.includes(ALL_TENANTS) && (
+        <p>
+          This opens every tenant that has no allow rule of its own. To open only one, give all its clients
+          the rule <code>allow all #</code> instead.
+        </p>
+      )}
     </Dialog>
   );
 }

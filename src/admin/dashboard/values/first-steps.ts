@@ -1,10 +1,11 @@
 /** The checks and the lines of the steps that set a new broker up. */
 
-import { ALL_TENANTS } from '../../../common/plugin/login-name.js';
+import { ALL_TENANTS, joinLogin } from '../../../common/plugin/login-name.js';
 import type { ItemOf, ResultOf } from '../../api/calls.js';
 
 export type Nodes = ResultOf<'GET /api/v1/stats'>['nodes'];
 export type RuleList = ItemOf<'GET /api/v1/access-rules'>;
+type User = Pick<ItemOf<'GET /api/v1/users'>, 'tenant' | 'name'>;
 type Listener = Nodes[number]['listeners'][number];
 
 export interface Check {
@@ -27,11 +28,14 @@ export const DEVICE_RULE = 'allow all devices/${username}/#';
 export const TLS_LINES = `auth:
   requireLogins: true
 listeners:
+  tcp: { host: 127.0.0.1 }
+  ws: { host: 127.0.0.1 }
   tls: { enabled: true, certFile: host.pem, keyFile: host.key }`;
 
 const listenersOf = (nodes: Nodes) => nodes.flatMap(({ listeners }) => listeners);
 const isLocal = ({ details }: Listener) => /^(127\.|::1$|localhost$)/.test(details?.host ?? 'localhost');
 const isOpenWithTls = (listener: Listener) => ['tls', 'wss'].includes(listener.kind) && !isLocal(listener);
+const namesOf = (all: readonly Listener[]) => [...new Set(all.map(({ name }) => name))].join(', ');
 const done = (state: string): Check => ({ isDone: true, state });
 const pending = (state: string): Check => ({ isDone: false, state });
 
@@ -47,27 +51,57 @@ export function userCheck(nodes: Nodes, hasUsers: boolean): Check {
     : pending('There is no user yet.');
 }
 
-/** `denying` names the tenants that deny unmatched topics, and `lists` has the stored rules. */
-export function topicsCheck(nodes: Nodes, denying: readonly string[], lists: readonly RuleList[]): Check {
+const isForAll = ({ topic = '#' }: RuleList['rules'][number]) => /^(\+\/)*#$/.test(topic);
+
+/** Returns the number of a list's rules that can decide. A denial of everything hides those behind it. */
+export function reachOf(rules: RuleList['rules']): number {
+  const end = rules.findIndex(one => one.permission === 'deny' && one.action === 'all' && isForAll(one));
+  return end < 0 ? rules.length : end;
+}
+
+/** A rule for all clients gives each its own topics only by a placeholder. Any user may own the client id of a list. */
+function givesTopics({ tenant, kind, name, rules }: RuleList, user: User | undefined): boolean {
+  const applies =
+    !user || ([ALL_TENANTS, user.tenant].includes(tenant) && (kind !== 'user' || name === user.name));
+  const isOwn = (topic = '') => kind !== 'all' || topic.includes('${');
+  return (
+    applies && rules.slice(0, reachOf(rules)).some(one => one.permission === 'allow' && isOwn(one.topic))
+  );
+}
+
+/** `denying` names the tenants that deny unmatched topics. `lists` has the stored rules, or at least those of `users`. */
+export function topicsCheck(
+  nodes: Nodes,
+  denying: readonly string[],
+  lists: readonly RuleList[],
+  users: readonly User[],
+): Check {
   const sources = listenersOf(nodes).map(({ details }) => details?.rights ?? []);
   if (sources.every(kinds => kinds.some(kind => kind !== 'rules')))
     return done('Another source has the permissions.');
   const opensAll = ({ kind, rules }: RuleList) =>
-    kind === 'all' &&
-    rules.some(({ permission, topic = '' }) => permission === 'allow' && /^(\+\/)*#$/.test(topic));
+    kind === 'all' && rules.some(one => one.permission === 'allow' && isForAll(one));
   if (lists.some(opensAll))
     return pending('A rule for all clients allows every topic. Remove it under Users.');
-  return denying.includes(ALL_TENANTS) || sources.every(kinds => kinds.length > 0)
+  if (!denying.includes(ALL_TENANTS) && sources.some(kinds => kinds.length === 0))
+    return pending(
+      `Every user may use every topic${denying.length > 0 ? ', unless its tenant has rules' : ''}.`,
+    );
+  const lacksTopics = (user?: User) => !lists.some(list => givesTopics(list, user));
+  if (lacksTopics()) return pending('No rule gives a device topics of its own.');
+  const lacking = users.find(lacksTopics);
+  return lacking === undefined
     ? done('Topics that no rule allows are denied.')
-    : pending(`Every user may use every topic${denying.length > 0 ? ', unless its tenant has rules' : ''}.`);
+    : pending(`No rule gives the user ${joinLogin(lacking.tenant, lacking.name)} topics of its own.`);
 }
 
 export function loginAndTlsCheck(nodes: Nodes): Check {
   const anonymous = listenersOf(nodes).filter(({ details }) => details?.anonymous ?? true);
   if (anonymous.length > 0)
-    return pending(
-      `These listeners admit clients without a login: ${[...new Set(anonymous.map(({ name }) => name))].join(', ')}.`,
-    );
+    return pending(`These listeners admit clients without a login: ${namesOf(anonymous)}.`);
+  const plain = listenersOf(nodes).filter(one => ['tcp', 'ws'].includes(one.kind) && !isLocal(one));
+  if (plain.length > 0)
+    return pending(`These listeners take passwords from other machines without TLS: ${namesOf(plain)}.`);
   const open = listenersOf(nodes).find(isOpenWithTls);
   if (open === undefined) return pending('No listener serves other machines with TLS.');
   const lacking = nodes.filter(({ listeners }) => listeners.length > 0 && !listeners.some(isOpenWithTls));

@@ -8,23 +8,12 @@ import {
   textOfValue,
   valueOfText,
 } from '../../../broker/tenants/settings.js';
+import { QUOTA_LABELS } from '../../ops/tenants/quota-labels.js';
 import { amountIn, shownAmount } from './amounts.js';
 
 /** The type makes the build fail if a setting has no label. */
 export const LABELS: { readonly [One in Section]: Readonly<Record<keyof Settings[One], string>> } = {
-  quotas: {
-    connectionsMax: 'Connections',
-    persistentSessionsMax: 'Stored sessions',
-    subscriptionsMax: 'Subscriptions',
-    queuedBytesMax: 'Size of all queues',
-    retainedMessagesMax: 'Retained messages',
-    retainedBytesMax: 'Size of retained messages',
-    connectsPerSecondMax: 'Connects per second',
-    messagesInPerSecondMax: 'Messages received per second',
-    bytesInPerSecondMax: 'Data received per second',
-    messagesOutPerSecondMax: 'Messages sent per second',
-    bytesOutPerSecondMax: 'Data sent per second',
-  },
+  quotas: QUOTA_LABELS,
   limits: {
     packetBytesMax: 'Largest packet',
     willBytesMax: 'Largest will',

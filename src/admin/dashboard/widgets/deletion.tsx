@@ -1,11 +1,14 @@
 import type { ComponentChildren, VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import type { InputOf, ResultOf, RouteName } from '../../api/calls.js';
+import { hasOutgrown } from '../../control/consent.js';
 import type { Consequence, Forecast } from '../../control/consequences.js';
 import { NEVER, useLoadWith } from '../loading.js';
 import { ConsentError, call, read } from '../requests.js';
 import { Consequences, Dialog, idsOf } from './forms.js';
 import { Await, Notice } from './layout.js';
+
+const GROWN = 'nothing was changed, because the loss above has grown meanwhile; read it again';
 
 interface DeletionProps<Loss> {
   readonly action: string;
@@ -14,6 +17,8 @@ interface DeletionProps<Loss> {
   /** Names what is deleted. A count is shown only for the target for which it was made. */
   readonly target: string;
   readonly count: (signal: AbortSignal) => Promise<Loss>;
+  /** Returns the numbers that can grow while the dialog is open. They are counted again before the deletion. */
+  readonly countsOf?: (loss: Loss) => number[];
   readonly version?: string | undefined;
   readonly isPrimary?: boolean;
   readonly onSubmit: (
@@ -28,22 +33,32 @@ interface DeletionProps<Loss> {
 export function Deletion<Loss extends object>({
   target,
   count,
+  countsOf,
   children,
   ...dialog
 }: DeletionProps<Loss>): VNode {
   const [{ isOpen, round }, setState] = useState({ isOpen: false, round: 0 });
   const [progress, setProgress] = useState('');
-  const loaded = useLoadWith(
+  const first = useLoadWith(
     isOpen ? JSON.stringify([round, dialog.tenant, target]) : undefined,
     NEVER,
     count,
   );
+  const [grown, setGrown] = useState<{ readonly from: Loss; readonly to: Loss }>();
+  const loaded = grown && grown.from === first.data ? { ...first, data: grown.to } : first;
+  const submit = async (_: unknown, ifMatch: string | undefined) => {
+    const shown = loaded.data!;
+    const present = countsOf && (await count(new AbortController().signal));
+    if (present && hasOutgrown(countsOf(shown), countsOf(present))) {
+      setGrown({ from: first.data!, to: present });
+      throw new Error(GROWN);
+    }
+    return dialog.onSubmit(shown, ifMatch, setProgress).finally(() => setProgress(''));
+  };
   return (
     <Dialog
       {...dialog}
-      onSubmit={(_, ifMatch) =>
-        dialog.onSubmit(loaded.data!, ifMatch, setProgress).finally(() => setProgress(''))
-      }
+      onSubmit={submit}
       onToggle={opens => setState({ isOpen: opens, round: round + 1 })}
       isWaiting={loaded.data === undefined}
       isDangerous
@@ -58,7 +73,7 @@ export function Deletion<Loss extends object>({
 const FORECAST_WAIT_MS = 30_000;
 
 interface ChangeProps<Name extends RouteName>
-  extends Omit<DeletionProps<Forecast>, 'target' | 'count' | 'onSubmit' | 'children'> {
+  extends Omit<DeletionProps<Forecast>, 'target' | 'count' | 'countsOf' | 'onSubmit' | 'children'> {
   readonly route: Name;
   readonly input: InputOf<Name>;
   /** Returns the confirmation, which the node's warnings follow. */
@@ -83,7 +98,7 @@ export function SettingChange<Name extends RouteName>({
         if (!(error instanceof ConsentError)) throw error;
         newer.set(forecast, error.consequences);
         setRefusals(count => count + 1);
-        throw new Error('nothing was changed, because the list above has grown meanwhile; read it again');
+        throw new Error(GROWN);
       },
     );
     return [await onDone(result, onProgress), ...((result as Forecast | undefined)?.warnings ?? [])].join(

@@ -1,7 +1,12 @@
 import type { ComponentChildren, VNode } from 'preact';
 import { duration } from '../../../common/base/duration.js';
 import { amountText } from '../../../common/base/units.js';
-import { type DeviceView, SILENT_SECONDS_DEFAULT } from '../../../common/clients/device-views.js';
+import {
+  type DeviceView,
+  foldingText,
+  replacedText,
+  SILENT_SECONDS_DEFAULT,
+} from '../../../common/clients/device-views.js';
 import type { Device, Expectation } from '../../../common/clients/devices.js';
 import { reloadPage, useLoad } from '../loading.js';
 import { linkTo } from '../location.js';
@@ -21,13 +26,19 @@ const STATES: Readonly<Record<Device['state'], readonly [Tone, string]>> = {
   unknown: ['warn', 'unknown'],
 };
 
-export const STATUSES: Readonly<Record<Expectation['status'], readonly [Tone, string]>> = {
+export const STATUSES: Readonly<Record<Expectation['status'] | 'replaced', readonly [Tone, string]>> = {
   'on-time': ['good', 'on time'],
   overdue: ['bad', 'overdue'],
   grace: ['warn', 'grace period'],
   unknown: ['warn', 'possibly overdue'],
   folded: ['plain', 'latest id reports'],
+  replaced: ['plain', 'may be replaced'],
 };
+
+/** An id that may have been replaced says nothing about its device, although it is not late yet. */
+export function statusOf({ status }: Expectation, { possiblyReplacedBy }: Device): keyof typeof STATUSES {
+  return status === 'on-time' && possiblyReplacedBy ? 'replaced' : status;
+}
 
 export function isOverdue({ expected }: Device): boolean {
   return expected?.status === 'overdue';
@@ -44,9 +55,9 @@ export function DeviceState({ device }: { readonly device: Device }): VNode {
 }
 
 /** Renders whether a device publishes as often as expected, unless nothing is expected of it. */
-export function OverdueStatus({ device: { expected } }: { readonly device: Device }): VNode | null {
-  if (expected === undefined) return null;
-  const [tone, text] = STATUSES[expected.status];
+export function OverdueStatus({ device }: { readonly device: Device }): VNode | null {
+  if (device.expected === undefined) return null;
+  const [tone, text] = STATUSES[statusOf(device.expected, device)];
   return <Badge tone={tone}>{text}</Badge>;
 }
 
@@ -93,11 +104,19 @@ export function DeviceCounts(): VNode {
     </ViewLink>
   );
   const loudest = items[0]?.traffic.messagesIn;
+  const doubtsIds = counts.overduePossiblyReplaced > 0;
   return (
-    <nav class={counts.overdue > 0 ? 'card notice bad' : 'card'} aria-label="Devices">
+    <nav
+      class={
+        counts.overdue > 0
+          ? `card notice ${doubtsIds && counts.overduePossiblyReplaced === counts.overdue ? 'warn' : 'bad'}`
+          : 'card'
+      }
+      aria-label="Devices"
+    >
       <div class="row counts">
         <ViewLink view="overdue" class="lead">
-          {plural(counts.overdue, 'device')} overdue
+          {plural(counts.overdue, doubtsIds ? 'client id' : 'device')} overdue
         </ViewLink>
         {counts.overdue > 0 && <MostOverdue total={counts.overdue} />}
         {counts.possiblyOverdue > 0 && counted('overdue', counts.possiblyOverdue, 'possibly overdue')}
@@ -118,6 +137,16 @@ export function DeviceCounts(): VNode {
         <StaleRetainedLink />
         <ReadAt loaded={{ ...loaded, reload: reloadPage }} />
       </div>
+      {counts.possiblyReplaced + counts.changingIds > 0 && (
+        <div class="row counts">
+          {counts.possiblyReplaced > 0 && (
+            <ViewLink view="gone">{replacedText(counts.possiblyReplaced)}</ViewLink>
+          )}
+          {counts.changingIds > 0 && (
+            <ViewLink view="changing-ids">{foldingText(counts.changingIds)}</ViewLink>
+          )}
+        </div>
+      )}
     </nav>
   );
 }

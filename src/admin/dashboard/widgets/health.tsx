@@ -17,6 +17,8 @@ interface Health {
   readonly findings: readonly Finding[];
 }
 
+const CHECKING: Health = { tone: 'plain', summary: 'Checking…', findings: [] };
+
 /** The findings of these features link to the page of the same name. */
 const PAGES = ['bridges', 'queues', 'dead-letters', 'lag'];
 
@@ -30,7 +32,7 @@ function useHealth(): Health {
       'The page keeps trying. In a cluster, the dashboard of another node shows the present state.';
     return { tone: 'bad', summary, findings: [{ tone: 'bad', what: messageOf(error), remedy }] };
   }
-  if (data === undefined) return { tone: 'plain', summary: 'Checking…', findings: [] };
+  if (data === undefined) return CHECKING;
   const findings = data.findings.map(
     ({ name, severity, what, remedy }): Finding => ({
       name,
@@ -55,8 +57,16 @@ export function HealthBadge(): VNode {
   );
 }
 
-export function HealthPanel({ about }: { readonly about: string | undefined }): VNode {
-  const { tone, summary, findings } = useHealth();
+/** `missing` names the nodes that the page's own request has missed, which may be later than that for the health. */
+export function HealthPanel({
+  about,
+  missing,
+}: {
+  readonly about: string | undefined;
+  readonly missing: readonly string[];
+}): VNode {
+  const health = useHealth();
+  const { tone, summary, findings } = health.tone === 'good' && missing.length > 0 ? CHECKING : health;
   return (
     <section class={`health notice ${tone}`} aria-label="Health">
       <p role="status">

@@ -257,7 +257,7 @@ export function unmatchedSetting(sources: RuleSources): Setting<Mark, Data<typeo
       if (tenant !== ALL_TENANTS && (await records.getLatest(UNMATCHED_DENIAL, ALL_TENANTS)))
         throw new RecordsError(
           'conflict',
-          `all tenants deny unmatched topics; an operator of the whole cluster must first run ${unmatchedCommand('allow', ALL_TENANTS)}`,
+          `all tenants deny unmatched topics. To open only this one, give all its clients the last rule "allow all #". To open every tenant without allow rules, an operator of the whole cluster can run ${unmatchedCommand('allow', ALL_TENANTS)}`,
         );
       if (!sources.usesRulesByDefault()) warnings.push(NO_EFFECT);
       return undefined;

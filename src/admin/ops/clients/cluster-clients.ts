@@ -105,6 +105,9 @@ function steering(access: ClusterAccess) {
     async endSession(client) {
       await changeSession(begin(access, client), client, { kind: 'end' });
     },
+    async shortenExpiry(client, seconds) {
+      await changeSession(begin(access, client), client, { kind: 'unsubscribe', filters: [] }, seconds);
+    },
     async endAbandoned(request) {
       if (request.topic !== undefined) checkTopic(request.topic, access.limits);
       return endAbandoned(begin(access, request), request);

@@ -103,9 +103,11 @@ export async function changeSession(
   context: RequestContext,
   name: ClientName,
   change: SessionChange['change'],
+  expirySecondsMax = Infinity,
 ): Promise<FilterResult[]> {
   const described = await describeOne(context, name);
   const { tenant, clientId, live, stored } = described;
+  if (live !== undefined && expirySecondsMax < Infinity) return [];
   if (live !== undefined && change.kind === 'unsubscribe' && clientId.startsWith(BRIDGE_ID_PREFIX))
     throw new ClientsError(
       'conflict',
@@ -128,7 +130,8 @@ export async function changeSession(
       'conflict',
       "the session's will is waiting for its delay; try again when it is published",
     );
-  const { expirySeconds, detachedAtMs } = stored;
+  const { detachedAtMs } = stored;
+  const expirySeconds = Math.min(stored.expirySeconds, expirySecondsMax);
   return unwrap(
     await context.requestAny('changeStored', { tenant, clientId, change, expirySeconds, detachedAtMs }),
   );

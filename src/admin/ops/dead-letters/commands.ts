@@ -34,7 +34,7 @@ import {
   removeEntries,
 } from '../clients/own-queues.js';
 import { type ClusterAccess, RequestContext } from '../clients/request-context.js';
-import type { SourceName } from './report.js';
+import { type LettersReport, reportLetters, type SourceName } from './report.js';
 
 export type SourceKind = 'bridge' | 'sink' | 'queue';
 
@@ -92,6 +92,17 @@ export async function getLetter(
   const [entry] = (await readEntries(context, sessionOf(sources, name), scan)).entries;
   if (entry?.seq !== name.number) throw noSuchLetter(name);
   return context.rightsOf(name).readable(sources.dates.within(letterOf(entry)));
+}
+
+/** Counts the letters of one source. Their end is read first, so that the selection has no uncounted letter. */
+export async function selectLetters(
+  sources: LetterSources,
+  name: SourceName,
+): Promise<LettersReport & { readonly selection: string }> {
+  const scan = { from: '0', limit: 1, payloadBytesMax: 0 };
+  const { endSeq } = await readEntries(new RequestContext(sources.access), sessionOf(sources, name), scan);
+  const { items, missing } = await reportLetters(sources.access, name.tenant);
+  return { items: items.filter(({ source }) => source === name.source), missing, selection: `0-${endSeq}` };
 }
 
 /** Moves letters to the end of the queue of `to`. No other subscriber of their topics gets them again. */

@@ -9,7 +9,14 @@ import { ok, type Refusal } from '../../control/response.js';
 import { type Caller, route, scopeOf } from '../../control/route.js';
 import { refuseBridge } from '../clients/node-topics.js';
 import { CHANGING, VIEWING } from '../route-kinds.js';
-import { getLetter, type LetterSources, listLetters, removeLetters, resendLetters } from './commands.js';
+import {
+  getLetter,
+  type LetterSources,
+  listLetters,
+  removeLetters,
+  resendLetters,
+  selectLetters,
+} from './commands.js';
 import { reportLetters } from './report.js';
 
 const source = z
@@ -67,8 +74,20 @@ export function deadLetterRoutes(sources: LetterSources) {
       ...VIEWING,
       path: '/api/v1/dead-letters',
       summary: 'List the bridges, sinks and queues that have dead letters',
-      response: z.object({ items: z.array(sourceRow), missing }),
-      handle: ({ tenant }) => reportLetters(sources.access, tenant).then(ok),
+      query: z.object({ source: source.optional() }),
+      response: z.object({
+        items: z.array(sourceRow),
+        missing,
+        selection: cursor.describe(
+          'Present with `source`. As the `cursor` of a deletion, it spares the letters that arrive after this count.',
+        ),
+      }),
+      handle: async ({ tenant, query: { source } }) =>
+        ok(
+          source === undefined
+            ? await reportLetters(sources.access, tenant)
+            : await selectLetters(sources, { tenant: tenant ?? DEFAULT_TENANT, source }),
+        ),
     }),
     route({
       ...VIEWING,

@@ -56,6 +56,8 @@ export class Ranking implements DeviceVisitor {
     possiblyOverdue: 0,
     inGrace: 0,
     changingIds: 0,
+    possiblyReplaced: 0,
+    overduePossiblyReplaced: 0,
     recorded: 0,
     recordedConnected: 0,
     gone: 0,
@@ -85,7 +87,8 @@ export class Ranking implements DeviceVisitor {
 
   device(key: string, summary: Summary, folded: FoldedDevice | undefined, successorKey?: string): void {
     const isWhole = folded === undefined || this.settings.fold === true;
-    this.countOverdue(this.expectations.of(key, summary));
+    this.countOverdue(this.expectations.of(key, summary), successorKey !== undefined);
+    if (successorKey !== undefined) this.counts.possiblyReplaced++;
     if (folded === undefined) this.countRecord(key, summary);
     if (isWhole) this.count(key, summary);
     if (this.settings.view === 'changing-ids') return;
@@ -170,12 +173,13 @@ export class Ranking implements DeviceVisitor {
     this.recordedTenants.add(key.slice(0, key.indexOf('\0')));
   }
 
-  private countOverdue(expected: Expectation | undefined): void {
+  private countOverdue(expected: Expectation | undefined, mayBeReplaced: boolean): void {
     const { counts } = this;
     if (expected?.status === 'unknown') counts.possiblyOverdue++;
     else if (expected?.status === 'grace') counts.inGrace++;
     else if (expected?.status === 'overdue') {
       counts.overdue++;
+      if (mayBeReplaced) counts.overduePossiblyReplaced++;
       if (expected.source === 'estimate') counts.overdueByEstimate++;
     }
   }

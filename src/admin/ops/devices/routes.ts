@@ -38,9 +38,10 @@ function clientOf(clientId: string, tenant: string | undefined): ClientKey {
   return { tenant: tenantIn({ tenant }), clientId };
 }
 
-/** Only the ids around it reveal a changing id. That search is worthwhile unless the id is in use or on time. */
-function mayBeChanging({ state, expected, connections }: Device): boolean {
-  return connections.length === 1 && (expected ? expected.status !== 'on-time' : state !== 'connected');
+/** Only the ids around it reveal a changing id. Unless it is asked for, that search is skipped for an id in use or on time. */
+function mayBeChanging({ state, expected, connections }: Device, isAsked: boolean): boolean {
+  const isWell = expected ? expected.status === 'on-time' : state === 'connected';
+  return connections.length === 1 && (isAsked || !isWell);
 }
 
 export function deviceRoutes(devices: Surveyed, context: Pick<FeatureContext, 'time'>) {
@@ -72,13 +73,19 @@ export function deviceRoutes(devices: Surveyed, context: Pick<FeatureContext, 't
       path: '/api/v1/devices/:id',
       summary: 'Get the state of a device and its last connections',
       params,
+      query: z.object({
+        fold: z
+          .stringbool()
+          .default(false)
+          .describe('Look for changing ids even if this one is connected or on time.'),
+      }),
       response: deviceHistory,
-      async handle({ params, tenant }) {
+      async handle({ params, query, tenant }) {
         const client = clientOf(params.id, tenant);
         const survey = await devices.survey();
         const history = await survey.history(client);
         if (history !== undefined) {
-          const fold = mayBeChanging(history)
+          const fold = mayBeChanging(history, query.fold)
             ? await inTurn(() => survey.foldOf(client, fixedIds))
             : undefined;
           return ok(dated({ ...history, ...fold }));

@@ -8,7 +8,7 @@ import { Onset } from '../../../common/base/dates.js';
 import type { ShoalError } from '../../../common/base/errors.js';
 import { packageVersion } from '../../../common/base/io/version.js';
 import { type FeatureContext, feature, type NamedFinding } from '../../control/control.js';
-import { clean, type Finding, wrong } from '../../control/finding.js';
+import { clean, type Finding, note, wrong } from '../../control/finding.js';
 import { NOTHING, nodeRequest } from '../../control/nodes.js';
 import { FailedNodes } from './failed-nodes.js';
 import type { Status } from './routes.js';
@@ -33,6 +33,11 @@ export const healthFeature = feature({
   routes: async health => (await import('./routes.js')).healthRoutes(health),
   findings: health => health.findings(),
 });
+
+function silenceNote(node: string): NamedFinding {
+  const remedy = 'Unless it is just starting or stopping, look at its log and its machine.';
+  return { ...note(`${clean(node)} did not answer.`, remedy), name: 'health', node };
+}
 
 export class Health {
   private readonly context: FeatureContext;
@@ -83,6 +88,8 @@ export class Health {
     ]);
     const problems = found.filter(({ severity }) => severity === 'wrong');
     const notes = found.filter(({ severity }) => severity === 'note');
+    // The membership needs some seconds to suspect a node that has died.
+    if (problems.length === 0) notes.push(...all.silent.map(({ name }) => silenceNote(name)));
     if (problems.length > 0) this.probeAtMs = 0;
     else if (isThorough) this.probeAtMs = env.clock.monotonicMs() + PROBE_EACH_MS;
     const lost = new Set([...all.lost, ...all.responses.flatMap(({ value }) => value.lost ?? [])]);

@@ -3,6 +3,7 @@ import { missing, model, warnings } from '../../../common/base/data.js';
 import { type Clients, ClientsError } from '../../../common/clients/clients.js';
 import { quote, silenceOf } from '../../../common/clients/words.js';
 import { DEFAULT_TENANT } from '../../../common/plugin/plugin.js';
+import { isAccepted } from '../../control/consent.js';
 import { consequencesOf, forecast } from '../../control/consequences.js';
 import { paging } from '../../control/paging.js';
 import { ok } from '../../control/response.js';
@@ -119,8 +120,7 @@ function endingRoute(readings: Readings, clients: Clients) {
       const consequences = consequencesOf(effects);
       const wouldDelete = Object.fromEntries(consequences.map(({ what, count }) => [what, count!]));
       if (dryRun) return ok({ consequences, wouldDelete });
-      const accepted = accept?.split(',');
-      if (consequences.some(({ id }) => accepted?.includes(id) === false))
+      if (accept !== undefined && consequences.some(one => !isAccepted(one, accept.split(','))))
         throw new ConsentError(consequences);
       const result = await run();
       // The findings would otherwise come from the reading above for a few seconds.

@@ -15,7 +15,7 @@ import { DEFAULT_TENANT } from '../../../common/plugin/plugin.js';
 import { matches } from '../../../common/topic/topic.js';
 import { clean, type Finding, note, wrong } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
-import { blockingKeyText } from './settings.js';
+import { blockingKeyText, unwantedRemedy } from './settings.js';
 
 /** A queue as one node knows it. Only the node that runs it has its status. */
 export interface NodeQueue {
@@ -172,7 +172,7 @@ function findingsOf(row: QueueRow, all: readonly QueueRow[]): Finding[] {
     oldest?.isUnwanted &&
       wrong(
         `No member of the ${title} can take its oldest job, whose topic is ${clean(oldest.topic)}.`,
-        'Connect a worker whose filter matches that topic, that may read it, and that accepts a packet of its size.',
+        clean(unwantedRemedy(row)),
       ),
   ];
   return found.flatMap(one => one || []);

@@ -25,3 +25,8 @@ export function blockingKeyText(order: Queue['order'], { key, cause, jobs }: Blo
     ? `a failed job ${owner} holds back ${counted(jobs - 1, 'later job')}`
     : `${counted(jobs, 'job')} ${owner} keep idle workers from reaching other keys`;
 }
+
+/** Says what a worker may lack while none can take a job. */
+export function unwantedRemedy({ filter }: Queue): string {
+  return `Where access rules apply, give the workers the rule "allow subscribe ${filter}". A worker's filter must also match that topic, and it must accept a packet of that size.`;
+}

@@ -1,9 +1,12 @@
+import { ruleLine, type TypedRule } from '../../../broker/auth/chain/rule-lines.js';
 import { REASON } from '../../../broker/codec/codec.js';
 import type { RefusalGroup, RefusalKind } from '../../../common/clients/refusals.js';
+import { DENY_RULE } from '../../../common/clients/words.js';
+import { LOSS_REMEDIES } from '../../../common/contract/drops.js';
 
 const SEE_STATUS = 'Run "shoalmq status" to see what the cluster lacks. The client can try again.';
-const SWITCHED_OFF =
-  'Let the client do without it, or switch it on in the features of the node or the tenant.';
+const switchedOff = (key: string) =>
+  `Let the client do without it, or set features.${key} for the node or the tenant.`;
 const BAD_PACKET = 'Check that the client speaks MQTT, and uses TLS or WebSocket only where the port does.';
 const BAD_PACKET_IN_SESSION =
   'The client has logged in, and has then sent a packet that MQTT forbids. Correct the client, or update its MQTT library.';
@@ -39,14 +42,22 @@ const BY_CAUSE: readonly (readonly [RegExp, string])[] = [
   [/^another user is opening/, 'Let the client try again. If this lasts, give it an id of its own.'],
   [
     /may not take the jobs/,
-    'If the client is a worker, give its user the rule "allow subscribe $queue/NAME". In an ACL file, that is "topic read $queue/NAME".',
+    'If the client is a worker, give its user both rules that are named beside it, and let it subscribe again. In an ACL file, such a rule begins with "topic read".',
   ],
   [/is banned$/, 'If the ban is a mistake, end it in the dashboard or with "shoalmq ban remove".'],
   [
-    /tenant is (suspended|being deleted)/,
-    'See the state of the tenant in the dashboard or with "shoalmq tenants show".',
+    /tenant is suspended/,
+    'If the tenant may go on, resume it in the dashboard or with "shoalmq tenants resume".',
   ],
+  [/tenant is being deleted/, 'Wait until the deletion has ended, and then add the user again.'],
   [/settings have changed/, 'Let the client connect again.'],
+  [/^the will is too large/, 'Let the client send a smaller will, or raise limits.willBytesMax.'],
+  [
+    /^too many subscriptions/,
+    'Raise limits.subscriptionsPerSessionMax or, for a shared group, limits.sharedGroupMembersMax.',
+  ],
+  [/limit of retained messages/, LOSS_REMEDIES.retain_limit!],
+  [/delayed messages have no room/, LOSS_REMEDIES.delayed_limit!],
   [
     /\bquotas\./,
     'Raise that quota in the dashboard or with "shoalmq tenants set", or let the tenant use less.',
@@ -80,14 +91,14 @@ const BY_CODE: Readonly<Record<number, string>> = {
   [REASON.malformedPacket]: BAD_PACKET,
   [REASON.protocolError]: BAD_PACKET,
   [REASON.unsupportedProtocolVersion]:
-    'Let the client use a version of MQTT that is switched on: 3.1, 3.1.1 or 5.',
+    'Let the client use a version of MQTT that is switched on, or set features.mqtt31, mqtt311 or mqtt5.',
   [REASON.clientIdentifierNotValid]: 'Give the client another id, within limits.clientIdBytesMax.',
   [REASON.badUserNameOrPassword]:
     "Correct the client's user name and password, or set them in the source of logins. A tenant's stored user logs in as TENANT/USER.",
   [REASON.badAuthenticationMethod]:
     'Let the client log in with a password, or with a method that a source of logins has.',
   [REASON.topicFilterInvalid]:
-    'Correct the filter. A + or # must be a whole level, # must come last, and a queue must exist.',
+    'Correct the filter. A + or # must be a whole level, # must come last, and a queue must exist. For a long filter, raise limits.topicBytesMax, topicLevelsMax or topicLevelBytesMax.',
   [REASON.topicNameInvalid]: BAD_TOPIC,
   [REASON.topicAliasInvalid]: 'Let the client use fewer topic aliases, or raise limits.topicAliasMax.',
   [REASON.packetTooLarge]: 'Let the client send smaller packets, or raise limits.packetBytesMax.',
@@ -99,17 +110,25 @@ const BY_CODE: Readonly<Record<number, string>> = {
     'Let the clients retry after a random delay, or raise limits.connectRatePerSecondMax.',
   [REASON.useAnotherServer]: ELSEWHERE,
   [REASON.serverMoved]: ELSEWHERE,
-  [REASON.retainNotSupported]: SWITCHED_OFF,
-  [REASON.sharedSubscriptionsNotSupported]: SWITCHED_OFF,
-  [REASON.subscriptionIdentifiersNotSupported]: SWITCHED_OFF,
-  [REASON.wildcardSubscriptionsNotSupported]: SWITCHED_OFF,
+  [REASON.retainNotSupported]: switchedOff('retain'),
+  [REASON.sharedSubscriptionsNotSupported]: switchedOff('sharedSubscriptions'),
+  [REASON.subscriptionIdentifiersNotSupported]: switchedOff('subscriptionIdentifiers'),
+  [REASON.wildcardSubscriptionsNotSupported]: switchedOff('wildcards'),
 };
 
-const NOT_AUTHORIZED: Readonly<Record<RefusalKind, string>> = {
-  connection: "Check that the client's login is valid, and that it may publish to the topic of its will.",
-  subscription: 'Allow its user to subscribe to the whole filter, or let the client use a narrower one.',
-  message: 'Allow its user to publish there, or correct the topic in the client.',
-};
+/** `topic` is that of the latest client. An allowing rule names a shared subscription without its group. */
+function permissionRemedy(kind: RefusalKind, topic: string | undefined): string {
+  if (kind === 'connection')
+    return "Check that the client's login is valid, and that it may publish to the topic of its will.";
+  const action = kind === 'message' ? 'publish' : 'subscribe';
+  const ruled = topic?.replace(kind === 'message' ? /^\$delayed\/\d+\// : /^\$o?share\/[^/]+\//, '');
+  const example = ruled
+    ? `, as with the rule "${ruleLine({ permission: 'allow', action, topic: ruled } as TypedRule)}"`
+    : '';
+  return kind === 'message'
+    ? `Allow its user to publish there${example}, or correct the topic in the client.`
+    : `Allow its user to subscribe to the whole filter${example}, or let the client use a narrower one.`;
+}
 
 export function remedyOf({
   kind,
@@ -131,9 +150,9 @@ export function remedyOf({
   if (reasonCode === undefined)
     return "Check that the client's port, scheme and path are those of the listener.";
   if (reasonCode === REASON.notAuthorized)
-    return clients.some(({ detail }) => detail?.startsWith('the rule "deny '))
+    return clients.some(({ detail }) => detail?.startsWith(DENY_RULE))
       ? DENIED
-      : NOT_AUTHORIZED[kind];
+      : permissionRemedy(kind, clients[0]?.topic);
   const remedy = BY_CODE[reasonCode] ?? SEE_STATUS;
   // Only a client that has logged in has a tenant, so its port and its transport are right.
   return remedy === BAD_PACKET && tenant !== undefined ? BAD_PACKET_IN_SESSION : remedy;

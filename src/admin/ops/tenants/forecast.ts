@@ -10,11 +10,9 @@ import { CAPPED_LIMITS, NO_SETTINGS } from '../../../broker/tenants/settings.js'
 import { holdsAnything, RESOURCES, type Resource, usageOf } from '../../../broker/tenants/tenants.js';
 import { amountText, unitOf } from '../../../common/base/units.js';
 import type { Client } from '../../../common/clients/clients.js';
-import { counted } from '../../../common/clients/words.js';
 import { BRIDGE_ID_PREFIX } from '../../../common/contract/bridges.js';
 import { DEAD_LETTERS_ID_PREFIX } from '../../../common/contract/dead-letters.js';
 import { QUEUE_ID_PREFIX } from '../../../common/contract/queues.js';
-import { ABANDONED_MS } from '../../../common/contract/shortages.js';
 import { countText, deletes, type Effect, namesText } from '../../control/consequences.js';
 import { NAMES_MAX } from '../../control/finding.js';
 import { type Change, eachAlone } from '../../control/setting.js';
@@ -24,6 +22,8 @@ import { countMessages } from '../archive/queries.js';
 import { DATE_MAX } from '../archive/schemas.js';
 import { walk } from '../clients/walk.js';
 import { recordsOf } from './deletion.js';
+import { QUOTA_LABELS } from './quota-labels.js';
+import { evictionsOf, expiriesOf, RELIEVED_QUOTAS } from './session-ends.js';
 import type { TenantSources } from './setting.js';
 
 type TenantChange = Change<TenantRecord>;
@@ -126,17 +126,21 @@ async function deletionOf(sources: TenantSources, { tenant, title }: TenantChang
   ];
 }
 
+/** Returns the limits and features that are in force before and after a change. */
+export function policiesOf({ context: { config } }: TenantSources, { before, after }: TenantChange) {
+  return [before ?? NO_SETTINGS, after!].map(({ limits, features }) => ({
+    limits: { sessionExpirySecondsMax: FOREVER_SECONDS, ...config.limits, ...limits },
+    features: { ...config.features, ...features },
+  })) as unknown as [Policy, Policy];
+}
+
 async function tighteningOf(
   sources: TenantSources,
   change: TenantChange,
   isThorough: boolean,
 ): Promise<Effect[]> {
   const { tenant, title, before, after } = change;
-  const { config } = sources.context;
-  const [old, next] = [before ?? NO_SETTINGS, after!].map(({ limits, features }) => ({
-    limits: { sessionExpirySecondsMax: FOREVER_SECONDS, ...config.limits, ...limits },
-    features: { ...config.features, ...features },
-  })) as unknown as [Policy, Policy];
+  const [old, next] = policiesOf(sources, change);
   const quotaOf = (resource: Resource) => after!.quotas[`${resource}Max`] ?? Infinity;
   const lowered = RESOURCES.filter(one => quotaOf(one) < (before?.quotas[`${one}Max`] ?? Infinity));
   const isSuspended = after!.state === 'suspended' && before?.state !== 'suspended';
@@ -156,31 +160,28 @@ async function tighteningOf(
     subscriptions: total(all, 'subscriptionCount'),
   });
   usage.queuedBytes = Math.max(total(stored, 'queuedBytes'), usage.queuedBytes);
-  // The broker ends abandoned sessions when a quota is reached.
-  const isShort = (resource: Resource) => lowered.includes(resource) && usage[resource] >= quotaOf(resource);
-  const [lacksPlaces, lacksBytes] = [
-    isShort('persistentSessions') || isShort('subscriptions'),
-    isShort('queuedBytes'),
-  ];
-  const ended = stored.filter(({ disconnectedAtMs = Infinity, expirySeconds, queuedMessages }) => {
-    const awayMs = dateNow(sources.context) - disconnectedAtMs;
-    if (shortens && expirySeconds > expiryMax && awayMs > (isThorough ? -Infinity : expiryMax * 1_000))
-      return true;
-    return awayMs > ABANDONED_MS && (lacksPlaces || (lacksBytes && queuedMessages > 0));
-  });
+  const sessions = {
+    clients: sources.clients,
+    tenant,
+    title,
+    stored,
+    isComplete,
+    nowMs: dateNow(sources.context),
+  };
+  const evictions = RELIEVED_QUOTAS.filter(one => lowered.includes(one)).map(one =>
+    evictionsOf(sessions, one, usage[one], quotaOf(one)),
+  );
   const exceeded = lowered
     .filter(one => usage[one] > quotaOf(one))
     .map((what): Effect => {
       const [used, quota] = [usage[what], quotaOf(what)].map(one => amountText(one, unitOf(`${what}Max`)));
-      const text = `The ${title} uses ${used} of quotas.${what}Max, so a quota of ${quota} turns its clients away or holds them up.`;
+      const text = `The ${title} uses ${used} of the quota "${QUOTA_LABELS[`${what}Max`]}" (quotas.${what}Max), so a quota of ${quota} turns its clients away or holds them up.`;
       return { kind: 'locks-out', what, subject: title, text };
     });
-  const examples = examplesOf(ended);
-  const hasAllEnded = isComplete || !(shortens || lacksPlaces || lacksBytes);
-  const text = `Ends up to ${counted(ended.length, 'offline session')} of the ${title}${namesText({ examples })}, with ${counted(total(ended, 'queuedMessages'), 'queued message')}.${hasAllEnded ? '' : ' There may be more.'}`;
   const hit = connected.filter(({ connection }) => versions.includes(connection?.protocolVersion ?? 0));
   return [
-    { ...deletes(title, 'storedSessions', ended.length, { examples, isComplete: hasAllEnded }), text },
+    ...(shortens ? expiriesOf(sessions, expiryMax, isThorough) : []),
+    ...(await Promise.all(evictions)).flat(),
     ...exceeded,
     lockOut(
       title,

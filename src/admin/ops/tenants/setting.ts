@@ -16,20 +16,24 @@ import type { Data } from '../../../common/base/data.js';
 import { ClientsError } from '../../../common/clients/clients.js';
 import { counted, quote } from '../../../common/clients/words.js';
 import type { FeatureContext } from '../../control/control.js';
-import type { Setting } from '../../control/setting.js';
+import type { Change, Setting } from '../../control/setting.js';
 import { eraseTenant } from '../archive/commands.js';
 import { archiveFeature } from '../archive/feature.js';
 import { type DeletionSources, deleteTenant } from './deletion.js';
-import { forecastTenants } from './forecast.js';
+import { forecastTenants, policiesOf } from './forecast.js';
 import { changesOf } from './schemas.js';
+import { shortenExpiries } from './session-ends.js';
 
 export interface TenantSources extends DeletionSources {
   readonly context: FeatureContext;
   readonly usage: Pick<UsageExchange, 'tenants' | 'ofCluster'>;
 }
 
-/** A request waits this long for a deletion, which then goes on without it. */
+/** A request waits this long for a deletion or for shorter expiries. The work then goes on without it. */
 const DELETION_WAIT_MS = 8_000;
+
+const KEPT_EXPIRY =
+  'some offline sessions have kept their longer expiry; to try again, lower the limit a little more';
 
 export const tenantValue = z.strictObject({
   suspended: z.boolean().optional().describe('True disconnects and refuses its clients, and keeps its data.'),
@@ -71,8 +75,9 @@ export function tenantSetting(sources: TenantSources): Setting<TenantRecord, Dat
         ? before
         : { ...NO_SETTINGS, name, state: 'deleting', changedAtMs: nowMs() },
     forecast: (changes, isThorough) => forecastTenants(sources, changes, isThorough),
-    async finish({ tenant, isDeletion }) {
-      if (!isDeletion) return undefined;
+    async finish(change) {
+      const { tenant, isDeletion } = change;
+      if (!isDeletion) return void (await applyExpiry(sources, change));
       const run = () => runDeletion(sources, tenant).finally(() => running.delete(tenant));
       const failure = await timers.inTime(running.getOrInsertComputed(tenant, run), DELETION_WAIT_MS);
       if (failure)
@@ -83,6 +88,18 @@ export function tenantSetting(sources: TenantSources): Setting<TenantRecord, Dat
       return { deleted: false, remaining };
     },
   };
+}
+
+/** A connected client gets a lower limit when it reconnects. The offline sessions get it here. */
+async function applyExpiry(sources: TenantSources, change: Change<TenantRecord>): Promise<void> {
+  const { tenant, warnings } = change;
+  const [old, next] = policiesOf(sources, change).map(({ limits }) => limits.sessionExpirySecondsMax);
+  if (next! >= old!) return;
+  const outcome = shortenExpiries(sources.clients, tenant, next!)
+    .catch((err: unknown) => void sources.context.env.log.warn({ tenant, err }, KEPT_EXPIRY))
+    .then(failures => (failures === 0 ? [] : [`Note that ${KEPT_EXPIRY}.`]));
+  const late = ['The offline sessions are still getting their shorter expiry.'];
+  warnings.push(...((await sources.timers.inTime(outcome, DELETION_WAIT_MS)) ?? late));
 }
 
 /** Returns the sections that have settings, with the keys in the order in which they are declared. */

@@ -1,4 +1,5 @@
 import { ACL_DENIAL, ACL_DENIALS } from '../../../common/base/metrics.js';
+import { DENY_RULE } from '../../../common/clients/words.js';
 import { OPTION } from '../../../common/contract/subscription.js';
 import { type ParsedFilter, parseFilter } from '../../../common/topic/topic.js';
 import { REASON, type SubscriptionRequest } from '../../codec/codec.js';
@@ -60,7 +61,9 @@ export function refusal(
   const mayRead = isDecided && isAllowed(session, filter, qos);
   if (mayRead && takesJobs) return 0;
   counters.values[ACL_DENIALS + ACL_DENIAL.SUBSCRIBE]! += 1;
-  if (mayRead) reportJobsDenied(session, request.filter, takesJobs);
+  // A worker that lacks both of its rules must learn of both.
+  if (mayRead || (takesJobs === false && !denialOf(session, filter, qos)?.startsWith(DENY_RULE)))
+    reportJobsDenied(session, request.filter, takesJobs);
   else reportDenied(session, request.filter, filter, qos);
   return REASON.notAuthorized;
 }
@@ -72,15 +75,14 @@ export function reportDenied(
   filter: Filter | SharedFilter,
   qos: number,
 ): void {
-  const { io, connection, tenant, identity } = session;
-  io.clientLog.denied(
-    connection,
-    tenant.name,
-    'subscribe',
-    text,
-    () =>
-      ('group' in filter ? groupDenialOf(session, filter, qos) : undefined) ??
-      connection.access.authorizer.explain?.(identity, filter.filter, 'subscribe', qos),
+  const { io, connection, tenant } = session;
+  io.clientLog.denied(connection, tenant.name, 'subscribe', text, () => denialOf(session, filter, qos));
+}
+
+function denialOf(session: Session, filter: Filter | SharedFilter, qos: number): string | undefined {
+  return (
+    ('group' in filter ? groupDenialOf(session, filter, qos) : undefined) ??
+    session.connection.access.authorizer.explain?.(session.identity, filter.filter, 'subscribe', qos)
   );
 }
 

@@ -1,4 +1,5 @@
 import { type Command, Option } from 'commander';
+import { hasOutgrown } from '../../../admin/control/consent.js';
 import { clean } from '../../../admin/control/finding.js';
 import {
   type DeviceView,
@@ -249,7 +250,7 @@ function addHistory(clients: Command, requests: TenantRequests): void {
     .action(async (id: string, options: TenantOptions) =>
       printReport(
         options,
-        await requests.request(await inTenantOf(options, id), 'GET /api/v1/devices/:id', { id }),
+        await requests.request(await inTenantOf(options, id), 'GET /api/v1/devices/:id', { id, fold: true }),
         historyText,
       ),
     );
@@ -295,15 +296,17 @@ function forgettingWarnings({ counts: { recordedConnected }, items, total }: Dev
 
 async function forgetAll(requests: TenantRequests, prefix: string, options: ForgetOptions): Promise<void> {
   const asks = process.stdin.isTTY && !options.yes;
-  if (options.dryRun || asks) {
+  for (let shown: number | undefined; options.dryRun || asks;) {
     // Without a tenant, the ranking would count all tenants.
     const scope = { ...options, tenant: (await tenantOf(options)) ?? DEFAULT_TENANT };
     const query = { view: 'overdue', prefix, limit: NAMED_MAX } as const;
     const ranking = await requests.request(scope, 'GET /api/v1/devices', query);
+    const { recorded } = ranking.counts;
+    if (shown !== undefined && !hasOutgrown([shown], [recorded])) break;
+    shown = recorded;
     if (ranking.missing.length > 0)
       complain(`no answer from ${clean(ranking.missing.join(', '))}: its devices are not counted`);
     for (const warning of forgettingWarnings(ranking)) warn(warning);
-    const { recorded } = ranking.counts;
     if (options.dryRun) return printDryRun(options, { deviceRecords: recorded });
     if (recorded > 0)
       await confirmDeletion(

@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { countAll, countItems } from '../../../admin/api/calls.js';
+import { countAll } from '../../../admin/api/calls.js';
 import { clean, list } from '../../../admin/control/finding.js';
 import type { LetterView } from '../../../admin/ops/dead-letters/commands.js';
 import type { LettersReport } from '../../../admin/ops/dead-letters/report.js';
@@ -85,11 +85,14 @@ function addChanges(letters: Command, requests: TenantRequests): void {
     .option('-y, --yes', 'do not ask before deleting all')
     .option(...DRY_RUN)
     .action(async (source: string, number: number | undefined, options: Options) => {
-      const present = () => countLetters(requests, source, number, options);
-      if (options.dryRun) return printDryRun(options, { deadLetters: await present() });
+      const { deadLetters, selection } = await countLetters(requests, source, number, options);
+      if (options.dryRun) return printDryRun(options, { deadLetters });
       if (number === undefined)
-        await confirmDeletion(`this deletes all dead letters of ${clean(source)}`, options, present);
-      const count = await inSteps('deleted', requests, source, options, cursor =>
+        await confirmDeletion(
+          `this deletes all dead letters of ${clean(source)} (${deadLetters} now)`,
+          options,
+        );
+      const count = await inSteps('deleted', requests, source, options, (cursor = selection) =>
         requests.request(options, 'DELETE /api/v1/dead-letters/messages', { source, number, cursor }),
       );
       printResult(options, { count }, () => `deleted ${counted(count, 'dead letter')}`);
@@ -123,25 +126,19 @@ async function inSteps(
   return count;
 }
 
-function countLetters(
+async function countLetters(
   requests: TenantRequests,
   source: string,
   number: number | undefined,
   options: Options,
-): Promise<number> {
-  if (number !== undefined)
-    return requests.request(options, 'GET /api/v1/dead-letters/message', { source, number }).then(() => 1);
-  return withCount('counted', 'dead letter', onCount =>
-    countItems(
-      page =>
-        requests.request(options, 'GET /api/v1/dead-letters/messages', {
-          ...page,
-          source,
-          payloadBytesMax: 0,
-        }),
-      onCount,
-    ),
-  );
+): Promise<{ readonly deadLetters: number; readonly selection?: string | undefined }> {
+  if (number !== undefined) {
+    if (options.dryRun)
+      await requests.request(options, 'GET /api/v1/dead-letters/message', { source, number });
+    return { deadLetters: 1 };
+  }
+  const { items, selection } = await requests.request(options, 'GET /api/v1/dead-letters', { source });
+  return { deadLetters: items.find(one => one.source === source)?.messages ?? 0, selection };
 }
 
 function sourcesText({ items }: LettersReport): string {

@@ -1,4 +1,5 @@
 import type { Command } from 'commander';
+import { hasOutgrown } from '../../../admin/control/consent.js';
 import { countText } from '../../../admin/control/consequences.js';
 import { clean } from '../../../admin/control/finding.js';
 import type { Abandoned } from '../../../common/clients/clients.js';
@@ -29,11 +30,13 @@ export function addEndAbandonedCommand(clients: Command): void {
     async (topic: string | undefined, options: TenantOptions & { readonly yes?: true }) => {
       const send = (dryRun: boolean) =>
         requests.request(options, 'DELETE /api/v1/abandoned-sessions', { topic, dryRun }, WAIT_MS);
-      if (options.dryRun || !options.yes) {
+      for (let shown: number[] | undefined; options.dryRun || !options.yes;) {
         const found = await send(true);
         if (found.missing.length > 0) throw refused(clean(silenceOf(found.missing)), REMEDY);
         const { sessions: abandonedSessions, queuedMessages } = found;
         if (options.dryRun) return printDryRun(options, { abandonedSessions, queuedMessages });
+        if (shown && !hasOutgrown(shown, [abandonedSessions, queuedMessages])) break;
+        shown = [abandonedSessions, queuedMessages];
         if (found.sessions === 0)
           return printReport(options, found, () => 'there is no such abandoned session');
         await confirmDeletion(`this ends ${countsText(found)}`, options);

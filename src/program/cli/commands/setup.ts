@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import { call } from '../../../admin/api/io/client.js';
+import { digestIn } from '../../../admin/control/consent.js';
 import { list } from '../../../admin/control/finding.js';
 import { counted } from '../../../common/clients/words.js';
 import { consequencesText, requireConsent } from '../consent.js';
@@ -73,7 +74,7 @@ async function runApply(name: string, options: Options): Promise<void> {
     { SetupDocument },
     { setupSchema },
     { planChanges },
-    { adopt, changeText, makeChanges, summaryOf, takeLock, warnOfUnusedKinds },
+    { adopt, changeText, isWithin, makeChanges, summaryOf, takeLock, warnOfUnusedKinds },
   ] = await Promise.all([
     import('../setup/document.js'),
     import('../setup/kinds.js'),
@@ -92,12 +93,14 @@ async function runApply(name: string, options: Options): Promise<void> {
   try {
     const lostLock = isTrial ? undefined : await takeLock(context.port, run.signal);
     let plan = await planChanges(document, file, context);
-    for (let shown: string[] = []; ;) {
+    for (let shown: Plan | undefined; ;) {
       const changes = plan.stages.flat();
       // After a question, the plan is made again, and shown again only if something is new.
-      const parts = [...changes.map(changeText), ...plan.consequences.map(({ id }) => id)];
-      if (shown.length > 0 && new Set(parts).isSubsetOf(new Set(shown))) break;
-      shown = parts;
+      if (shown !== undefined && isWithin(plan, shown)) {
+        plan = { ...plan, consequences: shown.consequences };
+        break;
+      }
+      shown = plan;
       for (const text of plan.warnings) warn(text);
       const lacking = reportKept(plan, options);
       if (changes.length === 0) {
@@ -105,13 +108,17 @@ async function runApply(name: string, options: Options): Promise<void> {
         return print(`there are no differences${lacking && `, except ${lacking}`}`);
       }
       print(
-        `${parts.slice(0, changes.length).join('\n')}\n${consequencesText(plan.consequences)}${summaryOf(changes)}${isTrial ? '; nothing was changed' : ''}`,
+        `${changes.map(changeText).join('\n')}\n${consequencesText(plan.consequences)}${summaryOf(changes)}${isTrial ? '; nothing was changed' : ''}`,
       );
       if (options.check) process.exitCode = DIFFERENCES_CODE;
       if (isTrial && !changes.some(({ kind }) => kind.section === 'auth'))
         await warnOfUnusedKinds(changes, context);
       if (isTrial) return;
-      if (!(await requireConsent(plan.consequences, options))) break;
+      if (!(await requireConsent(plan.consequences, options))) {
+        // An option was given before anything was counted, so it accepts any count.
+        plan = { ...plan, consequences: plan.consequences.map(one => ({ ...one, id: digestIn(one.id) })) };
+        break;
+      }
       plan = await planChanges(document, file, context);
     }
     await adopt(plan, context);

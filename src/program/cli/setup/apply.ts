@@ -2,6 +2,7 @@
 import pMap from 'p-map';
 import { awaitDeletion } from '../../../admin/api/calls.js';
 import { type AdminPort, call, streamAdmin } from '../../../admin/api/io/client.js';
+import { isAccepted } from '../../../admin/control/consent.js';
 import { clean } from '../../../admin/control/finding.js';
 import { ShoalError } from '../../../common/base/errors.js';
 import { NO_VERSION } from '../../../common/base/no-version.js';
@@ -18,6 +19,13 @@ const SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 
 export function changeText({ action, title, details = [] }: Change): string {
   return [`${SIGNS[action]} ${title}`, ...details.map(line => `    ${line}`)].map(clean).join('\n');
+}
+
+/** Returns whether the consent to the plan `shown` covers another. */
+export function isWithin(plan: Plan, shown: Plan): boolean {
+  const changesOf = ({ stages }: Plan) => new Set(stages.flat().map(changeText));
+  const ids = shown.consequences.map(({ id }) => id);
+  return changesOf(plan).isSubsetOf(changesOf(shown)) && plan.consequences.every(one => isAccepted(one, ids));
 }
 
 /** Waits until no other run holds the lock, and keeps it until `signal` is aborted. The returned signal says that it is lost. */
@@ -120,7 +128,7 @@ export async function makeChanges(
       if (!(error instanceof ShoalError)) throw error;
       const outcome = error.code === 'SHOAL_ADMIN_UNREACHABLE' ? 'has an unknown outcome' : 'has failed';
       const unseen = consequencesIn(error)
-        ?.flatMap(({ id, text }) => (shown.includes(id) ? [] : text))
+        ?.flatMap(one => (isAccepted(one, shown) ? [] : one.text))
         .join(' ')
         .replace(/\.$/, '');
       const cause = clean(

@@ -71,7 +71,7 @@ function overdueText({ expected, possiblyReplacedBy }: Device): string | undefin
   if (expected === undefined) return undefined;
   const { status, dueAtMs } = expected;
   return {
-    'on-time': 'no',
+    'on-time': possiblyReplacedBy ? `not yet, and it may be ${possiblyReplacedBy} now` : 'no',
     overdue: `for ${duration(Date.now() - dueAtMs)}${possiblyReplacedBy ? `, unless it is ${possiblyReplacedBy} now` : ''}`,
     grace: `in ${duration(dueAtMs - Date.now())}, because the broker was down`,
     unknown: 'unknown',

@@ -2,8 +2,10 @@ import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
   certificateCommands,
+  DEVICE_RULE,
   isHost,
   TLS_LINES,
+  topicsCheck,
 } from '../../../../src/admin/dashboard/values/first-steps.js';
 import { findingsText } from '../../../../src/admin/dashboard/values/format.js';
 import { defaultPath, jsonLines, numbersIn } from '../../../../src/admin/dashboard/values/json.js';
@@ -13,6 +15,7 @@ import {
   LiveTree,
   VALUES_PER_TOPIC_MAX,
 } from '../../../../src/admin/dashboard/values/live-tree.js';
+import { parseRules } from '../../../../src/admin/dashboard/values/rules.js';
 import { timeForAddress, timeForField } from '../../../../src/admin/dashboard/values/times.js';
 import { amountText, parseAmount } from '../../../../src/common/base/units.js';
 import { blocks } from '../../../support/markdown.js';
@@ -133,6 +136,27 @@ it('the first steps take only a host name or an IPv4 address', () => {
   const valid = ['192.168.1.255', '10.0.0.1', 'localhost', '4pi.example-1.com'];
   const invalid = ['192.168.1.300', '192.168.1', '1.2.3.4.5', '1.2.3.4.', '192.168.01.1', 'a..b', 'a;b', ''];
   expect([...valid, ...invalid].filter(isHost)).toEqual(valid);
+});
+
+it.each([
+  [true, [['', 'all', '', [DEVICE_RULE]]]],
+  [true, [['acme', 'user', 'ann', ['allow all ann/#']]]],
+  [false, []],
+  [false, [['', 'all', '', ['deny all #', DEVICE_RULE]]]],
+  [false, [['', 'all', '', ['allow subscribe news']]]],
+  [false, [['other', 'all', '', [DEVICE_RULE]]]],
+  [false, [['acme', 'user', 'backend', ['allow all #']]]],
+] as const)('it is %s that the user acme/ann has topics of its own with the rules %j', (isDone, all) => {
+  const lists = all.map(([tenant, kind, name, lines]) => ({
+    tenant,
+    kind,
+    name,
+    rules: parseRules(lines.join('\n')),
+  }));
+  const nodes = [{ listeners: [{ details: { rights: [] } }] }];
+  expect(topicsCheck(nodes as never, [''], lists as never, [{ tenant: 'acme', name: 'ann' }]).isDone).toBe(
+    isDone,
+  );
 });
 
 it("the first steps show the manual's commands, which long/listeners/renewals.test.ts runs", () => {

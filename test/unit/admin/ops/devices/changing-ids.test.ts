@@ -367,7 +367,8 @@ it('too few changing ids stay overdue, and name the id that may have replaced th
   wake(fleet, 'gateway-', 1, 3);
   fleet.nowMs += HOUR;
   fleet.publish(fleet.connect(`gateway-${hashOf(3)}`));
-  const { items } = await fleet.rank({ fold: true });
+  const { items, counts } = await fleet.rank({ fold: true });
+  expect(counts).toMatchObject({ overdue: 5, possiblyReplaced: 2, overduePossiblyReplaced: 2 });
   expect(Object.fromEntries(items.map(one => [one.clientId, one.possiblyReplacedBy]))).toStrictEqual({
     [`gateway-${hashOf(1)}`]: `gateway-${hashOf(3)}`,
     [`gateway-${hashOf(2)}`]: `gateway-${hashOf(3)}`,
@@ -375,4 +376,14 @@ it('too few changing ids stay overdue, and name the id that may have replaced th
     [`gateway-${hashOf(8)}`]: undefined,
     'gateway-cellar': undefined,
   });
+});
+
+it('doubts the overdue ids of three devices that take turns behind one address', async () => {
+  const fleet = new Fleet(1);
+  fleet.setRules({ '': 30 });
+  for (let turn = 0; turn < 330; turn++, fleet.nowMs += 2_000)
+    if (turn < 200 || turn % 3 > 0) fleet.visit(`probe-${hashOf(turn)}`);
+  const { overdue, overduePossiblyReplaced } = (await fleet.rank({ fold: true })).counts;
+  expect(overdue).toBeGreaterThan(0);
+  expect(overdue - overduePossiblyReplaced).toBeLessThanOrEqual(3);
 });

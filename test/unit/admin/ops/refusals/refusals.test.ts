@@ -51,13 +51,13 @@ describe('a broker', () => {
     [
       'message',
       0x97,
-      /Raise that limit/,
+      /retainedMessagesMax/,
       'b',
       client => ['a', 'b'].map(topic => client.publish(topic, 'x', { qos: 1, retain: true })),
     ],
     ['subscription', 0x87, /whole filter/, 'closed/#', client => client.subscribe(['a', 'closed/#'])],
     ['subscription', 0x8f, /Correct the filter/, 'a/b/c/d', client => client.subscribe('a/b/c/d')],
-    ['subscription', 0x97, /Raise that limit/, 'c', client => client.subscribe(['a', 'b', 'c'])],
+    ['subscription', 0x97, /subscriptionsPerSessionMax/, 'c', client => client.subscribe(['a', 'b', 'c'])],
   ];
   describe.each([4, 5] as const)('with MQTT version %i', version => {
     it.each(cases)('lists a %s that it refuses with %i once', (kind, reasonCode, remedy, topic, act) => {

@@ -110,6 +110,9 @@ async function serveEveryKindOfMember(site: Site): Promise<void> {
     // Jobs have no order across workers, and the queue hears of the departure later than the client does.
     await site.sees('crew', { members: 0 });
   }
+  await eventually(async () =>
+    expect(await site.broker.metric('shoalmq_memory_account_bytes', /"jobs",kind="used"/)).toBe(0),
+  );
 }
 
 async function giveUpAfterAttempts(site: Site): Promise<void> {

@@ -156,6 +156,18 @@ function worldWith(answer: World['answer'], more: object = {}): World {
 }
 
 describe('a sink with bad messages or a bad target', () => {
+  it('reads ahead for a good message only within its memory, and releases that with its session', () => {
+    const world = new World(randomFor('search'), { batchMessagesMax: 1, batchBytesMax: 1_024 });
+    world.memory.bytesMax = 300_000;
+    world.answer = () => AMBIGUOUS;
+    for (let at = 0; at < 300; at++) world.store(`0:${at} `.padEnd(1_000));
+    world.run(200);
+    expect(world.memory.bytes).toBeGreaterThan(80_000);
+    expect(world.memory.bytes).toBeLessThan(100_000);
+    world.reconnect();
+    expect(world.memory.bytes).toBe(0);
+  });
+
   it('gives up nothing while the target is broken, and exactly the bad messages after each repair', () => {
     for (let at = 0; at < cases(200); at++) {
       const name = `history ${at}`;

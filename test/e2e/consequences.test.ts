@@ -237,6 +237,7 @@ describe('consent', () => {
     const { disconnectedAtMs, queuedMessages, subscriptionCount } = await sleeper();
     const lower = (sessionExpirySecondsMax: number) =>
       api.send('PUT /api/v1/tenants/acme', { limits: { sessionExpirySecondsMax }, force: true });
+    const present = await logIn('ann', 'present', { clean: false, expiry: 3_600 });
     expect((await lower(600)).body.warnings).toBeUndefined();
     const kept = {
       disconnectedAtMs: expect.closeTo(disconnectedAtMs, -2),
@@ -244,6 +245,8 @@ describe('consent', () => {
       subscriptionCount,
     };
     expect(await sleeper()).toMatchObject({ ...kept, expirySeconds: 600 });
+    await present.ended();
+    expect((await get('clients/present?tenant=acme')).expirySeconds).toBe(3_600);
     await lower(1);
     await eventually(async () => expect(await dataOf()).toMatchObject({ storedSessions: 0 }));
     expect((await dataOf()).jobs).toBeGreaterThan(0);

@@ -104,16 +104,26 @@ export async function evictionsOf(
   );
 }
 
-/** Gives a tenant's offline sessions a lower expiry, and returns how many could not be changed. @throws ClientsError. */
-export async function shortenExpiries(clients: Clients, tenant: string, seconds: number): Promise<number> {
+/**
+ * Gives a lower expiry to the sessions that were offline at `changedAtMs`, and returns how many could not be changed. The
+ * clients that the change itself has disconnected were not announced, and keep their expiry until they return.
+ *
+ * @throws ClientsError.
+ */
+export async function shortenExpiries(
+  clients: Clients,
+  tenant: string,
+  seconds: number,
+  changedAtMs: number,
+): Promise<number> {
   let failures = 0;
   const shorten = ({ clientId }: Client) =>
     clients.shortenExpiry({ tenant, clientId }, seconds).catch(error => {
       if (!(error instanceof ClientsError)) throw error;
       if (error.kind !== 'not-found') failures++;
     });
-  const isLonger = ({ clientId, connected, expirySeconds }: Client) =>
-    !connected && expirySeconds > seconds && !clientId.startsWith(BRIDGE_ID_PREFIX);
+  const isLonger = ({ clientId, disconnectedAtMs = Infinity, expirySeconds }: Client) =>
+    disconnectedAtMs < changedAtMs && expirySeconds > seconds && !clientId.startsWith(BRIDGE_ID_PREFIX);
   let cursor: string | undefined;
   do {
     const page = await clients.list({ tenant, limit: BATCH, cursor });

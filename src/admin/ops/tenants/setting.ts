@@ -95,7 +95,7 @@ async function applyExpiry(sources: TenantSources, change: Change<TenantRecord>)
   const { tenant, warnings } = change;
   const [old, next] = policiesOf(sources, change).map(({ limits }) => limits.sessionExpirySecondsMax);
   if (next! >= old!) return;
-  const outcome = shortenExpiries(sources.clients, tenant, next!)
+  const outcome = shortenExpiries(sources.clients, tenant, next!, change.after!.changedAtMs)
     .catch((err: unknown) => void sources.context.env.log.warn({ tenant, err }, KEPT_EXPIRY))
     .then(failures => (failures === 0 ? [] : [`Note that ${KEPT_EXPIRY}.`]));
   const late = ['The offline sessions are still getting their shorter expiry.'];

@@ -91,6 +91,8 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the dashboard on %i node
     for (const payload of ['{"bar":2}', JSON.stringify({ log: 'x'.repeat(9000), bar: 99 })])
       await device.publish('press', payload, { qos: 1 });
     await sees('Of 1 message, this page gets only the first 1.0 kB');
+    await sees('The whole payload can be downloaded below, if');
+    expect(await button('Download').count()).toBe(0);
     await sees('2 messages on 1 topic since this page opened');
     expect(await page.getByText('without this number').count()).toBe(0);
     await button('Pause').click();

@@ -42,7 +42,11 @@ export function RetainedPage({ params: { filter = '#', olderThan = '' } }: PageP
   );
   // A deletion takes the conditions that the fields show, even before a search.
   const [entered, setEntered] = useState<Values>({});
-  const typed = { filter: entered.filter ?? '', olderThan: entered.olderThan ?? '' };
+  // A topic may end with a blank, but no filter has one behind a wildcard.
+  const typed = {
+    filter: entered.filter?.replace(/([#+])\s+$/, '$1') ?? '',
+    olderThan: entered.olderThan ?? '',
+  };
   const fields = (
     <>
       <Input label="Topic filter" name="filter" blanks="ask" required />

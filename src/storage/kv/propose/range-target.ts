@@ -50,9 +50,8 @@ export class RangeTarget implements ProposalTarget {
     this.location = location;
     this.route = location === undefined ? '' : this.routeTo(location);
     this.store = location === undefined ? 0 : directory.serverOf(location);
-    // The commands of a turn make a good batch for a single range, and thin ones when several ranges share them.
-    const isShared = directory.isGateway && directory.ranges.length > 1 && location?.stores.length !== 1;
-    this.gathers = this.store !== this.self || isShared;
+    // An entry is cheap only if it never leaves this store.
+    this.gathers = this.store !== this.self || location?.stores.length !== 1;
     this.address = location && { epoch, boundary, range: location.range, rangeEpoch: location.epoch };
   }
 

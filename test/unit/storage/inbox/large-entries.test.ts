@@ -111,3 +111,22 @@ it('large entries stay intact through elections, restarts, splits and snapshots,
     play.check();
   }
 });
+
+it('a replicated range gets the first requests at once, and gathers the later ones while those are in flight', () => {
+  const cluster = new GatewayCluster();
+  cluster.connect('a', 'a');
+  cluster.pass(1000);
+  const leader = cluster.leaderOf('a');
+  const store = cluster.stores[leader]!;
+  const { raft } = cluster.replicaOf(leader, 'a')!;
+  const before = raft.lastIndex;
+  const calls: number[] = [];
+  const entries = Array.from({ length: 6 }, () => {
+    calls.push(store.ask(1, OP.INBOX_INSERT, insertRequest(message('a', 'text'))));
+    store.turn();
+    return raft.lastIndex - before;
+  });
+  cluster.settle();
+  expect([...entries, raft.lastIndex - before]).toEqual([1, 2, 2, 2, 2, 2, 3]);
+  expect(calls.map(call => store.reply(call)?.u8())).toEqual(Array(6).fill(STATUS.OK));
+});

@@ -100,7 +100,7 @@ export class InboxQueues {
 
   private receiverOf(store: number, attachment: number, recipient: number): InboxQueue | undefined {
     const queue = this.find(store, attachment);
-    if (queue === undefined || recipient === queue.recipient || recipient === 0) return queue;
+    if (queue === undefined || recipient === queue.recipient) return queue;
     const { session } = queue;
     session.io.log.error(
       { tenant: session.tenant.name, clientId: session.clientId, attachment },

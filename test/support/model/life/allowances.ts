@@ -128,7 +128,7 @@ export const ALLOWANCES: readonly Allowance[] = [
   },
   {
     name: 'counts-end-with-node',
-    manual: [['guarantees.md#dropped-messages', 'When a node is killed, its counts are lost']],
+    manual: [['guarantees.md#dropped-messages', 'A killed node loses its counts']],
     excuses: { loss: it => hasSmallQueue(it) && it.round.endedNodes !== undefined },
     counterTest: but => {
       const tenant = but('the queue has room') ? {} : SMALL;
@@ -506,7 +506,7 @@ export const ALLOWANCES: readonly Allowance[] = [
       ],
       [
         'guarantees.md#wills-after-a-node-dies',
-        'A client with a persistent session also has a minute to reconnect if its node disconnects it because of a network partition or an unavailable store.',
+        'A client with a persistent session has a minute to reconnect if its node disconnects it because of a network partition or an unavailable store.',
       ],
     ],
     excuses: {

@@ -193,6 +193,8 @@ export class MemoryQueue extends SessionQueue {
     const isForFew = batch.receivers <= FEW_RECEIVERS;
     if (count === 1) return isForFew && batch.costBytes <= BATCH_BYTES_MAX && this.budget?.isFilling !== true;
     const { connection } = this.session;
+    // Only an object tells its publisher that it was too large for the client.
+    if (batch.costBytes > connection.packetBytesMax) return false;
     return (
       isForFew ||
       (payloadBytes < count * SHARED_BYTES_MIN &&

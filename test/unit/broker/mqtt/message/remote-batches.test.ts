@@ -105,13 +105,26 @@ it.each([{}, { clean: false, expiry: 600 }])(
 );
 
 it('messages that a late node refuses are offered again, although their publisher has sent others since', () => {
-  const { publisher, clients } = openGroup();
-  sendAll(publisher, 30);
+  const { clients } = openGroup();
+  const publisher = pair.a.connect({ version: 4 });
+  for (let at = 0; at < 30; at++) publisher.sendPublish(TOPICS[at % 3], `${at}`, { qos: 1 });
+  pair.a.pump();
   pair.a.advance(1000);
   expect(codesOf(publisher)).toEqual(new Array(30).fill(0));
   for (let count = 0; count < 20; count++) publisher.publish('near', 'x'.repeat(5000));
   pair.carry();
   pair.carry();
+  expect(numbersOf(clients)).toEqual(Array.from({ length: 30 }, (_, at) => at));
+});
+
+it("an MQTT 5 publisher's batch waits for the late node that has its only receivers", () => {
+  const { publisher, clients } = openGroup();
+  sendAll(publisher, 30);
+  pair.a.advance(1000);
+  expect(codesOf(publisher)).toEqual([]);
+  pair.carry();
+  pair.carry();
+  expect(codesOf(publisher)).toEqual(new Array(30).fill(0));
   expect(numbersOf(clients)).toEqual(Array.from({ length: 30 }, (_, at) => at));
 });
 

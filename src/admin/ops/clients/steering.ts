@@ -131,7 +131,7 @@ export async function changeSession(
       "the session's will is waiting for its delay; try again when it is published",
     );
   const { detachedAtMs } = stored;
-  const expirySeconds = Math.min(stored.expirySeconds, expirySecondsMax);
+  const expirySeconds = stored.expirySeconds > expirySecondsMax ? expirySecondsMax : stored.expirySeconds;
   return unwrap(
     await context.requestAny('changeStored', { tenant, clientId, change, expirySeconds, detachedAtMs }),
   );

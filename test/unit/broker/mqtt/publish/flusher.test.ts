@@ -37,7 +37,7 @@ function reconnect(broker: Broker, shard = 0) {
 describe('the end of a publisher’s connection', () => {
   it.each(['message', 'will'])('waits until a %s has reached every thread of the other node', kind => {
     const { a, b, carry, subscriber } = open();
-    const first = a.connect({ clientId: 'p', will: kind === 'will' ? WILL : undefined });
+    const first = a.connect({ clientId: 'p', ...(kind === 'will' ? { will: WILL } : { version: 4 }) });
     if (kind === 'message') first.publish('t', 'offline', { qos: 1 });
     first.cut();
     const isAccepted = reconnect(a);
@@ -126,7 +126,8 @@ it('keeps the lifetime of a stored topic’s message', () => {
   const { a, b, carry, subscriber } = open(true);
   b.wallMs += 3_600_000;
   b.advance(0);
-  a.connect().publish('t', 'x', { qos: 1, properties: { messageExpiryInterval: 60 } });
+  a.connect().sendPublish('t', 'x', { qos: 1, properties: { messageExpiryInterval: 60 } });
+  a.pump();
   carry();
   expect(subscriber.messages()).toMatchObject([{ properties: { messageExpiryInterval: 60 } }]);
 });

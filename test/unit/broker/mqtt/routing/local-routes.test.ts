@@ -71,7 +71,8 @@ describe('a connected persistent session that subscribes at QoS 0', () => {
     publisher.publish('t', 'loads the table', { qos: 0 });
     setReceivers(a, 't', { hosts: [new HostTarget(B, wantsOfSubscription(true, 0))] });
 
-    publisher.publish('t', 'on', { qos });
+    publisher.sendPublish('t', 'on', { qos });
+    a.pump();
     carry();
     expect(subscriber.messages().map(message => [message.qos, `${message.payload}`])).toEqual([[0, 'on']]);
     a.close();

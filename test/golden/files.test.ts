@@ -154,7 +154,11 @@ golden.format<Uint8Array>(
   {
     write: value => {
       const writer = new ByteWriter();
-      encodeValue(writer, { id: LOG_ID, commit: POINTER.commit, number: 3, flushed: 2 }, value);
+      encodeValue(
+        part => writer.raw(part),
+        { id: LOG_ID, commit: POINTER.commit, number: 3, flushed: 2 },
+        value,
+      );
       return writer.view();
     },
     read: bytes => decodeValue(bytes, LOG_ID, POINTER),

@@ -15,6 +15,8 @@ const CONNECTED_FACTOR = 3;
 /** Only whole frames are acknowledged, so a large one gets the time that it takes at about 1 Mbit/s. */
 const BYTES_PER_TICK_MIN = 12_500;
 
+export const NO_PARTS: readonly Uint8Array[] = [];
+
 /** A byte stream to and from one remote thread. `io/` and the simulator implement it. */
 export interface LinkStream {
   /**
@@ -93,14 +95,19 @@ export class Link implements FrameSink {
 
   // -- the user's frames -------------------------------------------------------------------------------------
 
-  send(bytes: Uint8Array, start: number, end: number): void {
+  /** Appends a frame, which may continue in `parts`, and returns its length. */
+  send(bytes: Uint8Array, start: number, end: number, parts = NO_PARTS): number {
     const { outgoing } = this;
+    let length = end - start;
+    for (const part of parts) length += part.length;
     if (outgoing.pendingBytes > BACKLOG_BYTES_MAX + this.largestBytes) this.isOverfull = true;
-    if (this.isOverfull) return;
-    if (end - start > this.largestBytes) this.largestBytes = end - start;
-    outgoing.append(KIND.DATA, this.frameVersion, bytes, start, end);
+    if (this.isOverfull) return length;
+    if (length > this.largestBytes) this.largestBytes = length;
+    outgoing.append(KIND.DATA, this.frameVersion, bytes, start, end, length);
+    for (const part of parts) outgoing.extend(part, 0, part.length);
     this.checkCongested();
     if (!this.isDirty) this.owner.onDirty(this);
+    return length;
   }
 
   /** Appends to the last frame, if that is still `frame` and none of it has been written. */

@@ -81,7 +81,7 @@ import {
 import { Callers, type CallersOwner } from './callers.js';
 import type { Welcome } from './frames.js';
 import { type ConnectionHandler, Opener, type OpenerOwner, type Prover } from './greeting.js';
-import { Link, type LinkOwner, type LinkStream } from './link.js';
+import { Link, type LinkOwner, type LinkStream, NO_PARTS } from './link.js';
 
 /** A link is congested above this many unacknowledged bytes. The limit is lower when there are many hosts. */
 const LINK_BYTES_MAX = 4 * 1024 * 1024; // @tiny 4096 16384
@@ -270,18 +270,18 @@ export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
 
   // -- the user's frames -------------------------------------------------------------------------------------
 
-  /** Copies a frame to the link of `peer`. Returns false if that peer no longer exists. */
-  send(peer: number, bytes: Uint8Array, start: number, end: number): boolean {
+  /** Copies a frame, which may continue in `parts`, to the link of `peer`. Returns false if that peer no longer exists. */
+  send(peer: number, bytes: Uint8Array, start: number, end: number, parts = NO_PARTS): boolean {
     let link = this.byPeer.get(peer);
     if (link === undefined) {
       if (peer - HOST_PEER <= this.list.newest || peer >= callerPeer(0, 0)) return false;
       link = this.hostOf(peer - HOST_PEER).own;
     }
-    link.send(bytes, start, end);
+    const length = link.send(bytes, start, end, parts);
     link.lastFrame = ++this.framesSent;
     const { values } = this.options.counters;
     values[LINK_FRAMES]! += 1;
-    values[LINK_BYTES]! += end - start;
+    values[LINK_BYTES]! += length;
     return true;
   }
 

@@ -41,11 +41,20 @@ export class Outgoing {
     return this.end - this.acknowledged;
   }
 
-  append(kind: number, frameVersion: number, bytes: Uint8Array, start: number, end: number): void {
+  /** Appends a frame that `extend` can bring to `finalLength`. */
+  append(
+    kind: number,
+    frameVersion: number,
+    bytes: Uint8Array,
+    start: number,
+    end: number,
+    finalLength = end - start,
+  ): void {
     const length = end - start;
     const size = HEADER_BYTES + length;
     let slab = this.slabs[this.slabs.length - 1];
-    if (slab === undefined || slab.bytes.length - slab.used < size) slab = this.grow(size);
+    if (slab === undefined || slab.bytes.length - slab.used < HEADER_BYTES + finalLength)
+      slab = this.grow(HEADER_BYTES + finalLength);
     const target = slab.bytes;
     let at = slab.used;
     writeHeader(target, at, length, kind, frameVersion, this.frames++ & 0xffff);

@@ -4,7 +4,7 @@ import { OP, type Op } from '../../common/contract/contract.js';
 import { forStoreLinks, HOST_PEER, type HostList } from '../../common/contract/hosts.js';
 import { beginStoreFrame, type Marks, readMarks, writeBarrierDone } from '../../common/contract/stores.js';
 import type { WriteBarrier, WriteBarrierWire } from '../kv/propose/write-barrier.js';
-import type { StoreSender } from '../kv/replicated/frames.js';
+import type { PartsSender, StoreSender } from '../kv/replicated/frames.js';
 import { StoreProxy } from './proxy/proxy.js';
 
 export interface StoreWireOptions {
@@ -31,7 +31,7 @@ export class StoreWire implements WriteBarrierWire {
   /** The peer number of each node's first store, which holds its retained messages. */
   private firstPeers: readonly number[] = [];
   private firstPeerOfHost = new Map<number, number>();
-  private readonly writer = new ByteWriter(64 * 1024);
+  private readonly writer = new ByteWriter();
   private readonly reader = new ByteReader();
   /** The number of Raft frames that were dropped because their link was full. */
   dropped = 0;
@@ -50,22 +50,26 @@ export class StoreWire implements WriteBarrierWire {
     this.firstPeers = [...this.firstPeerOfHost.values()];
   }
 
-  private send(peer: number): void {
-    this.options.linkSet.send(peer, this.writer.bytes, 0, this.writer.length);
+  private send(peer: number, parts?: readonly Uint8Array[]): void {
+    this.options.linkSet.send(peer, this.writer.bytes, 0, this.writer.length, parts);
     this.writer.reset();
   }
 
   readonly frame: StoreSender = (store, frame) => {
-    const { linkSet, linkIdOf, sendViaMain } = this.options;
+    if (!this.parts(store, [frame])) this.options.sendViaMain(store, frame);
+  };
+
+  readonly parts: PartsSender = (store, parts) => {
+    const { linkSet, linkIdOf } = this.options;
     const peer = this.peerOfLinkId.get(linkIdOf(store));
-    if (peer === undefined) return sendViaMain(store, frame);
+    if (peer === undefined) return false;
     // Dropping the frame is safe, because Raft retransmits everything that matters.
-    if (linkSet.overfull(peer)) {
-      this.dropped++;
-      return;
+    if (linkSet.overfull(peer)) this.dropped++;
+    else {
+      beginStoreFrame(this.writer, OP.STORE_FRAME);
+      this.send(peer, parts);
     }
-    beginStoreFrame(this.writer, OP.STORE_FRAME).raw(frame);
-    this.send(peer);
+    return true;
   };
 
   /** Returns whether the link to a store of another node is connected. */

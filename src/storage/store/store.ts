@@ -37,7 +37,7 @@ import {
   type WriteBarrierWire,
 } from '../kv/propose/write-barrier.js';
 import { firstRange } from '../kv/replicated/descriptor.js';
-import type { StoreSender } from '../kv/replicated/frames.js';
+import type { PartsSender, StoreSender } from '../kv/replicated/frames.js';
 import { randomU53 } from '../kv/replicated/identity.js';
 import { RaftStore } from '../kv/replicated/raft-store.js';
 import { RANGE_VERSION } from '../kv/replicated/records.js';
@@ -121,6 +121,7 @@ export interface StoreRangesOptions {
   readonly rings: Rings;
   /** Sends a Raft frame to the store of another node. */
   readonly sendFrame: StoreSender;
+  readonly sendParts?: PartsSender | undefined;
   readonly writeBarrierWire: WriteBarrierWire;
   readonly isInCluster?: boolean;
   /** The writes that this node has forwarded to other nodes' stores. */
@@ -201,6 +202,7 @@ export class StoreRanges {
       nowMs: options.nowMs,
       timeMark: options.timeMark,
       send: sendFrame,
+      sendParts: options.sendParts,
       sink: this.sink,
       journal: this.journal,
       cache: memory.loader,

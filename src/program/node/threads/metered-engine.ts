@@ -96,10 +96,10 @@ export class MeteredEngine implements SnapshotEngine {
     }
   }
 
-  writeUnflushed(work: (writer: KvWriter) => void): void {
+  writeUnflushed(work: (writer: KvWriter) => void, isRepeatable?: boolean): void {
     const { waitedMs = 0 } = this.engine;
     try {
-      this.engine.writeUnflushed(work);
+      this.engine.writeUnflushed(work, isRepeatable);
       this.observeWaitSince(waitedMs);
     } catch (error) {
       if (isStorageFull(error)) this.counters.values[STORE_FAILURES]! += 1;

@@ -366,6 +366,7 @@ class StoreWorker {
         this.youngBuffers.frameBytes += frame.length;
         sendFrame(store, frame);
       },
+      sendParts: wire?.parts,
       writeBarrierWire: wire ?? NO_PEERS,
       isInCluster: wire !== undefined,
       flush: () => {

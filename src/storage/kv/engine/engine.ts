@@ -22,6 +22,8 @@ export type EntryVisitor = (key: Uint8Array, value: Uint8Array) => boolean;
 /** Writes within a transaction. Reads through the writer see its earlier writes. */
 export interface KvWriter extends KvReader {
   put(key: Uint8Array, value: Uint8Array): void;
+  /** Stores a short `prefix` and `value` as one record of a log, with one copy less than `put` would need. */
+  putBehind?(key: Uint8Array, prefix: Uint8Array, value: Uint8Array): void;
   remove(key: Uint8Array): void;
   /** Gives a key of the journal the value of a log's record, without writing that again. Returns false if it cannot. */
   link?(key: Uint8Array, other: Uint8Array): boolean;
@@ -41,9 +43,10 @@ export interface Engine extends KvReader, Closable {
   write(work: (writer: KvWriter) => void, durable: () => void): void;
   /**
    * Works and throws like `write`, but does not wait for the disk. The changes become durable with the next `write` or
-   * `second`. Until then a power cut may undo them, together with all later ones.
+   * `second`. Until then a power cut may undo them, together with all later ones. So may the end of the process if the
+   * write `isRepeatable`, which means that a restart would make the same changes.
    */
-  writeUnflushed(work: (writer: KvWriter) => void): void;
+  writeUnflushed(work: (writer: KvWriter) => void, isRepeatable?: boolean): void;
 }
 
 /** A point-in-time view of an engine. It must be closed, because it retains data that has since been overwritten. */

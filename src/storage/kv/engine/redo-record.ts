@@ -33,6 +33,7 @@ const CHECKED_AT = LOG_ID_BYTES + 4;
 /** The pieces of a value are short, so that a torn write of a large value leaves many ids. */
 const PIECE_BYTES = 16 * 1024;
 const PIECE_HEAD_BYTES = RECORD_HEAD_BYTES + 4;
+const PIECE_HEAD = new ByteWriter(128);
 const FRAGMENT = 0xffff_ffff;
 const FRAGMENT_HEAD_BYTES = 12;
 /** A pointer is `8 bytes id, u32 segment, u32 position, u32 length, u53 commit`. */
@@ -71,15 +72,25 @@ export function encodeRecord(writer: ByteWriter, head: RecordHead, changes: Uint
   return writer.view();
 }
 
-/** Writes the records of a value in place of the writer's content, and returns their number. */
-export function encodeValue(writer: ByteWriter, head: RecordHead, value: Uint8Array): number {
+/**
+ * Passes the records of a value, which follows a short `prefix`, to `write`, and returns their number. The value is not copied,
+ * and each part is valid only during the call.
+ */
+export function encodeValue(
+  write: (part: Uint8Array) => void,
+  head: RecordHead,
+  value: Uint8Array,
+  prefix: Uint8Array = NO_BYTES,
+): number {
   let count = 0;
-  writer.reset();
-  for (let start = 0; start < value.length; start += PIECE_BYTES) {
-    const [at, end] = [writer.length, Math.min(start + PIECE_BYTES, value.length)];
-    writeHead(writer, head, head.number + count++).u32(4 + end - start);
-    writer.u32(0).raw(value, start, end);
-    writeChecksum(writer, at);
+  for (let start = -prefix.length; start < value.length; start += PIECE_BYTES) {
+    const piece = value.subarray(Math.max(0, start), start + PIECE_BYTES);
+    const before = start < 0 ? prefix : NO_BYTES;
+    writeHead(PIECE_HEAD.reset(), head, head.number + count++).u32(4 + before.length + piece.length);
+    const bytes = PIECE_HEAD.u32(0).raw(before).view();
+    bytes.writeUInt32LE(crc32(piece, crc32(bytes.subarray(CHECKED_AT))), LOG_ID_BYTES);
+    write(bytes);
+    write(piece);
   }
   return count;
 }

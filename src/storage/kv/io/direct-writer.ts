@@ -26,7 +26,7 @@ export function suitsDirectWrites(folder: string): boolean {
  * Gathers consecutive writes to a file, and passes them to the disk with `O_DIRECT`. That takes a fraction of the CPU time of the
  * page cache, and displaces no other file from it. The bytes are durable only after `fdatasync`, like any others.
  *
- * Each write must end at a block boundary. The next one may begin within its last block. If a method throws, the bytes of
+ * A series of adjacent writes must end at a block boundary. The next one may begin within its last block. If a method throws, the bytes of
  * earlier calls may be lost too.
  */
 export class DirectWriter {

@@ -1,4 +1,5 @@
 import { assert } from '../../../common/base/assert.js';
+import { ByteWriter, NO_BYTES } from '../../../common/base/bytes.js';
 import { isStorageFull } from '../../../common/base/errors.js';
 import {
   type EngineSnapshot,
@@ -14,7 +15,7 @@ import { contains, overlap } from '../kv.js';
 import { DataFile, type DataFileOptions } from './data-file.js';
 import { encodeFormat, FORMAT, FORMAT_WITH_JOURNAL, KEY_FORMAT } from './format.js';
 import { SHORT_LIVED } from './log-segments.js';
-import { LoggedFile } from './logged-file.js';
+import { LoggedFile, type Reach } from './logged-file.js';
 import { LongKeys } from './long-keys.js';
 import { logFilesIn } from './redo-log.js';
 import { initialCapacityFor, WritePolicy } from './write-policy.js';
@@ -54,6 +55,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   private readonly data: LoggedFile;
   private readonly policy: WritePolicy;
   private readonly longKeys = new LongKeys(this);
+  private readonly joined = new ByteWriter();
   private writing = false;
   private scanning = 0;
   private closing: Promise<void> | undefined;
@@ -117,7 +119,13 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     assert(key.length > 0 && key.length <= KEY_BYTES_MAX, 'a key has 1 to KEY_BYTES_MAX bytes');
     assert(key[0]! >= KEY_FIRST_BYTE_MIN, 'a key begins with a service');
     if (key.length > LongKeys.CHUNK_BYTES) this.physicalPut(this.longKeys.make(key), value);
-    else this.physicalPut(key, this.appendIfShortLived(key, value) ?? value);
+    else this.physicalPut(key, this.appendIfShortLived(key, NO_BYTES, value) ?? value);
+  }
+
+  putBehind(key: Uint8Array, prefix: Uint8Array, value: Uint8Array): void {
+    const pointer = this.appendIfShortLived(key, prefix, value);
+    this.physicalPut(key, pointer ?? this.joined.reset().raw(prefix).raw(value).view());
+    this.joined.reset();
   }
 
   link(key: Uint8Array, other: Uint8Array): boolean {
@@ -127,12 +135,12 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   }
 
   /** Appends a large short-lived value to the newest segment if it can, and returns its pointer. */
-  private appendIfShortLived(key: Uint8Array, value: Uint8Array): Uint8Array | undefined {
-    if (value.length < VALUE_BYTES_MIN || value.length > VALUE_BYTES_MAX || !contains(SHORT_LIVED, key))
-      return undefined;
+  private appendIfShortLived(key: Uint8Array, prefix: Uint8Array, value: Uint8Array): Uint8Array | undefined {
+    const length = prefix.length + value.length;
+    if (length < VALUE_BYTES_MIN || length > VALUE_BYTES_MAX || !contains(SHORT_LIVED, key)) return undefined;
     const { segments, log } = this.data;
-    return this.policy.keepsInSegment(key.length, value.length)
-      ? segments!.append(log!, key, value)
+    return this.policy.keepsInSegment(key.length, length)
+      ? segments!.append(log!, key, prefix, value)
       : undefined;
   }
 
@@ -142,15 +150,15 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   }
 
   write(work: (writer: KvWriter) => void, durable: () => void): void {
-    this.run(work, this.options.durability === 'flush');
+    this.run(work, this.options.durability === 'flush' ? 'disk' : 'kernel');
     durable();
   }
 
-  writeUnflushed(work: (writer: KvWriter) => void): void {
-    this.run(work, false);
+  writeUnflushed(work: (writer: KvWriter) => void, isRepeatable = false): void {
+    this.run(work, isRepeatable ? 'memory' : 'kernel');
   }
 
-  private run(work: (writer: KvWriter) => void, flushes: boolean): void {
+  private run(work: (writer: KvWriter) => void, reach: Reach): void {
     assert(!this.writing, 'one write transaction at a time');
     assert(!this.data.isBroken, 'an engine that failed is not used again');
     const { isReadOnly } = this.options;
@@ -158,7 +166,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     try {
       if (!isReadOnly) this.policy.beforeWrite();
       work(this);
-      if (!isReadOnly) this.policy.store(flushes);
+      if (!isReadOnly) this.policy.store(reach);
     } catch (error) {
       this.data.undo();
       this.longKeys.forget();

@@ -160,9 +160,9 @@ export class LogSegments {
     return this.segments.get(segment)!;
   }
 
-  /** Appends a value to a segment, and returns the pointer to store, or undefined if there is no space. */
-  append(log: RedoLog, key: Uint8Array, value: Uint8Array): Uint8Array | undefined {
-    const pointer = log.appendValue(value);
+  /** Appends a value behind its prefix to a segment, and returns the pointer to store, or undefined if there is no space. */
+  append(log: RedoLog, key: Uint8Array, prefix: Uint8Array, value: Uint8Array): Uint8Array | undefined {
+    const pointer = log.appendValue(prefix, value);
     if (pointer === undefined) return undefined;
     this.open(log.segment).keys.push(copyOf(key));
     return encodePointer(this.id, pointer);

@@ -27,6 +27,9 @@ const SEGMENTS_KEPT = 12; // @tiny 2 3
 /** Says what becomes of the buffer when the log goes on in another segment. */
 export type BufferAction = 'commit' | 'keep' | 'freeze';
 
+/** Says how far the records of a write must get before it ends. */
+export type Reach = 'memory' | 'kernel' | 'disk';
+
 /**
  * An LMDB data file, the buffered changes that it lacks, and the redo log that has them. Each method leads from one state that
  * survives a power cut to another. write-policy.ts decides when they are called.
@@ -163,11 +166,11 @@ export class LoggedFile {
   // -- Writes --------------------------------------------------------------------------------------------------
 
   /** Logs the changes of the running write, or commits them if the log has no space. */
-  append(flushes: boolean): void {
+  append(reach: Reach): void {
     if (this.unloggedBytes > 0 && !this.appendChanges(this.buffer.since(this.loggedBytes)))
       return this.commit();
-    if (flushes) this.log?.flush();
-    else this.log?.endWrite();
+    if (reach === 'disk') this.log?.flush();
+    else if (reach === 'kernel') this.log?.endWrite();
     this.loggedBytes = this.buffer.bytes;
   }
 

@@ -227,19 +227,33 @@ export class RedoLog implements RecordHead {
     }
   }
 
-  /** Appends a value without a flush. Returns undefined if there is no space. */
-  appendValue(value: Uint8Array): Pointer | undefined {
-    const { segment, position, commit } = this;
-    const count = encodeValue(RECORDS, this, value);
-    return this.appendRecords(count) ? { segment, position, length: value.length, commit } : undefined;
+  /** Appends `prefix` and `value` as one value, without a flush. Returns undefined if there is no space. */
+  appendValue(prefix: Uint8Array, value: Uint8Array): Pointer | undefined {
+    const { segment, position, commit, direct } = this;
+    let at = position;
+    // The direct writer gathers the parts anyway.
+    const write = (part: Uint8Array) => {
+      if (direct === undefined) return void RECORDS.raw(part);
+      try {
+        direct.write(part, at);
+      } catch (cause) {
+        throw this.failure(cause);
+      }
+      at += part.length;
+    };
+    RECORDS.reset();
+    const count = encodeValue(write, this, value, prefix);
+    const length = prefix.length + value.length;
+    return this.appendRecords(count, at) ? { segment, position, length, commit } : undefined;
   }
 
-  private appendRecords(count: number): boolean {
-    const end = this.position + RECORDS.length;
+  /** Writes RECORDS at the position `at`, with which `count` records are complete. */
+  private appendRecords(count: number, at = this.position): boolean {
+    const end = at + RECORDS.length;
     // A segment may have left the page cache, and the kernel would read a block of which only a part is written.
     if (this.segment > 0) RECORDS.raw(ZEROS, 0, nextBlock(end) - end);
     try {
-      this.write(RECORDS.view(), this.position);
+      this.write(RECORDS.view(), at);
     } catch (cause) {
       // A direct write also holds earlier records, which the owner counts on.
       if (!isOutOfSpace(cause) || this.direct !== undefined) throw this.failure(cause);

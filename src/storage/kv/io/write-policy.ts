@@ -12,7 +12,13 @@ import {
 import { fitsOneStep, isDense } from '../engine/write-back.js';
 import { CHANGE_HEAD_BYTES } from '../engine/write-buffer.js';
 import { freeBytesOf } from './disk.js';
-import { type BufferAction, LOG_BYTES, type LoggedFile, SMALL_BUFFER_BYTES } from './logged-file.js';
+import {
+  type BufferAction,
+  LOG_BYTES,
+  type LoggedFile,
+  type Reach,
+  SMALL_BUFFER_BYTES,
+} from './logged-file.js';
 
 const MIB = 1024 * 1024;
 
@@ -174,7 +180,7 @@ export class WritePolicy {
   }
 
   /** Logs or commits the changes of the running write. */
-  store(flushes: boolean): void {
+  store(reach: Reach): void {
     const { data } = this;
     const { mode, file, buffer, loggedBytes, unloggedBytes } = data;
     this.changedBytes += unloggedBytes;
@@ -191,7 +197,7 @@ export class WritePolicy {
     });
     if (action === 'commit' || (action === 'make-stepped' && !this.makeStepped())) return data.commit();
     if (action === 'enlarge-buffer') buffer.reserve(fullCapacityOf(this.bufferBytesMax));
-    data.append(flushes);
+    data.append(reach);
   }
 
   private makeStepped(): boolean {

@@ -36,27 +36,68 @@ const SPARE_MAX = 4; // @tiny 0 1
 /** Hands a frame to the transport, which may drop it. The bytes are valid only during the call. */
 export type StoreSender = (store: number, frame: Uint8Array) => void;
 
+/** Does the same for the frame that consists of `parts`. Returns false if the transport needs it in one piece. */
+export type PartsSender = (store: number, parts: readonly Uint8Array[]) => boolean;
+
+/** An entry of this size is not copied into a frame, but ends the frame as a part of its own. */
+const PART_BYTES_MIN = 16 * 1024; // @tiny 64 1024
+
+/** Notes the places of large blobs instead of copying them. */
+class PartsWriter extends VarintWriter {
+  skippedBytes = 0;
+  private readonly skipped: { readonly at: number; readonly data: Uint8Array }[] = [];
+
+  override blob(data: Uint8Array): this {
+    if (data.length < PART_BYTES_MIN) return super.blob(data);
+    this.skipped.push({ at: this.number(data.length).length, data });
+    this.skippedBytes += data.length;
+    return this;
+  }
+
+  /** Returns all that was written, and forgets the blobs. */
+  takeParts(): Uint8Array[] {
+    const parts: Uint8Array[] = [];
+    let from = 0;
+    for (const { at, data } of this.skipped.splice(0)) {
+      parts.push(this.bytes.subarray(from, at), data);
+      from = at;
+    }
+    this.skippedBytes = 0;
+    return [...parts, this.bytes.subarray(from, this.length)];
+  }
+}
+
 /** Batches outgoing items into one frame per destination store. */
 export class Frames {
   private readonly from: number;
   /** A change of this number tells the receivers that this store has restarted. */
   starts: number;
   readonly send: StoreSender;
+  private readonly sendParts: PartsSender | undefined;
   private byStore = new Map<number, VarintWriter>();
   private readonly spare: VarintWriter[] = [];
-  private readonly body = new VarintWriter(1024);
+  private readonly body = new PartsWriter(1024);
   sent = 0;
   items = 0;
 
-  constructor(from: number, starts: number, send: StoreSender) {
+  constructor(from: number, starts: number, send: StoreSender, sendParts?: PartsSender) {
     this.from = from;
     this.starts = starts;
     this.send = send;
+    this.sendParts = sendParts;
   }
 
   message(store: number, range: number, message: Message): void {
-    encodeMessage(this.body.reset(), message);
-    this.add(store, ITEM.RAFT, range, this.body.view());
+    const { body } = this;
+    encodeMessage(body.reset(), message);
+    if (body.skippedBytes === 0) return this.add(store, ITEM.RAFT, range, body.view());
+    this.items++;
+    const frame = this.open(store)
+      .byte(ITEM.RAFT)
+      .number(range)
+      .number(body.length + body.skippedBytes);
+    this.byStore.delete(store);
+    this.flushOne(store, frame, [frame.view(), ...body.takeParts()]);
   }
 
   add(store: number, kind: ItemKind, range: number, body: Uint8Array): void {
@@ -109,9 +150,10 @@ export class Frames {
     this.byStore.clear();
   }
 
-  private flushOne(store: number, frame: VarintWriter): void {
+  private flushOne(store: number, frame: VarintWriter, parts?: readonly Uint8Array[]): void {
     this.sent++;
-    this.send(store, frame.view());
+    if (parts === undefined) this.send(store, frame.view());
+    else if (!this.sendParts?.(store, parts)) this.send(store, Buffer.concat(parts));
     if (this.spare.length < SPARE_MAX) this.spare.push(frame.reset());
   }
 }

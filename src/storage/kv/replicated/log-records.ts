@@ -30,7 +30,11 @@ export function readBatchHead(reader: ByteReader): BatchHead {
 
 /** Appends an entry to a batch. The term is in the batch's header, and the index follows from the entry's position. */
 export function writeEntry(writer: ByteWriter, entry: Entry): void {
-  writer.u8(entry.kind).u53(entry.session).u53(entry.sequence).blob(entry.data);
+  writeEntryHead(writer, entry).raw(entry.data);
+}
+
+export function writeEntryHead(writer: ByteWriter, { kind, session, sequence, data }: Entry): ByteWriter {
+  return writer.u8(kind).u53(session).u53(sequence).u32(data.length);
 }
 
 /** The offset of the first entry's data in a record. */

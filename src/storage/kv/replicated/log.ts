@@ -17,6 +17,7 @@ import {
   readLogState,
   writeBatchHead,
   writeEntry,
+  writeEntryHead,
   writeLogState,
 } from './log-records.js';
 import { RECORD } from './records.js';
@@ -388,8 +389,16 @@ export class RangeLog implements StoredLog {
       if (entry.kind === ENTRY.CONFIGURATION) hasConfiguration = true;
     }
     writeBatchHead(value.reset(), { term, count: end - start, hasConfiguration });
-    for (let at = start; at < end; at++) writeEntry(value, entries[at]!);
-    writer.put(this.batchKey(first), value.view());
+    if (end === start + 1 && writer.putBehind !== undefined)
+      writer.putBehind(
+        this.batchKey(first),
+        writeEntryHead(value, entries[start]!).view(),
+        entries[start]!.data,
+      );
+    else {
+      for (let at = start; at < end; at++) writeEntry(value, entries[at]!);
+      writer.put(this.batchKey(first), value.view());
+    }
     value.reset();
     this.addBatch({ first, count: end - start, term, bytes, records: 1, offset: this.endOffset });
   }

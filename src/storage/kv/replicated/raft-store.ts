@@ -153,7 +153,7 @@ export class RaftStore implements ReplicaHost {
       () => this.reconfigurer,
       range => this.rangeChanged(range),
     );
-    this.frames = new Frames(this.identity.store, this.identity.starts, send);
+    this.frames = new Frames(this.identity.store, this.identity.starts, send, options.sendParts);
     this.table = new ReplicaTable(this.id, engine, this, options.coprocessors);
     const snapshotLimits = { ...SNAPSHOT_LIMITS, ...options.snapshots };
     this.sender = new SnapshotSender(engine, env, this.frames, snapshotLimits, this.parts);
@@ -554,7 +554,7 @@ export class RaftStore implements ReplicaHost {
     const before = active.map(({ descriptor }) => descriptor);
     this.isCommitting = true;
     try {
-      this.engine.writeUnflushed(writer => this.writeAll(batch, writer));
+      this.engine.writeUnflushed(writer => this.writeAll(batch, writer), !active.some(hasNewEntries));
     } catch (error) {
       if (!isStorageFull(error)) throw error;
       this.failed();

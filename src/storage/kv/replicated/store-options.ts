@@ -4,7 +4,7 @@ import type { SnapshotEngine } from '../engine/engine.js';
 import type { StoreParts } from '../kv.js';
 import type { RaftLimits, RaftTiming } from '../raft/settings.js';
 import type { Descriptor } from './descriptor.js';
-import type { StoreSender } from './frames.js';
+import type { PartsSender, StoreSender } from './frames.js';
 import { LOG_LIMITS } from './log.js';
 import type { RangeSink, ReplicaLimits } from './replica.js';
 import type { CoprocessorFactory } from './replica-table.js';
@@ -24,6 +24,7 @@ export interface RaftStoreOptions extends StoreParts {
   readonly reportsOutputsOf?: (range: Descriptor) => boolean;
   /** Sends a frame to another store; see `RaftStore.step`. */
   readonly send: StoreSender;
+  readonly sendParts?: PartsSender | undefined;
   /** The length of the pauses of `RaftStore.pacer`, which the owner must then drive. The default is 0, for none. */
   readonly commitDelayMs?: number;
   readonly timing?: Partial<RaftTiming>;

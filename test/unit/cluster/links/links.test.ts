@@ -131,6 +131,20 @@ describe('links between the threads of nodes', () => {
     expectAll(world);
   });
 
+  it('deliver the parts of a frame as one, whatever room the last slab has', () => {
+    const world = new World(new SeededRandom(9), ['a', 'b'], 1);
+    const [a, b] = world.hosts;
+    world.run(1_000);
+    const received: string[] = [];
+    b.mqtt[0].onFrame = (_peer, bytes, start, end) =>
+      void received.push(bytes.toString('latin1', start, end));
+    const frames = [10, 40_000, 40_000, 300_000].map(bytes => ['head', 'x'.repeat(bytes), '', 'end']);
+    for (const [head, ...parts] of frames.map(texts => texts.map(text => Buffer.from(text))))
+      a.mqtt[0].linkSet.send(peerOf(a, b), head, 0, head.length, parts);
+    world.run(5_000);
+    expect(received).toEqual(frames.map(texts => texts.join('')));
+  });
+
   it('acknowledge a few bytes only with the next frame', () => {
     const world = new World(new SeededRandom(8), ['a', 'b'], 1);
     const [a, b] = world.hosts;

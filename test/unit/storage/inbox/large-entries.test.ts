@@ -33,7 +33,10 @@ class Play {
 
   private publish(store: StoreHarness): void {
     const clientId = this.random.pick(CLIENTS);
-    const payload = ''.padEnd(this.random.pick([20, 1500, 5000, 9000]), `${clientId}${this.published.size} `);
+    const payload = ''.padEnd(
+      this.random.pick([20, 1500, 5000, 17_000]),
+      `${clientId}${this.published.size} `,
+    );
     this.published.add(payload);
     const callId = store.ask(1, OP.INBOX_INSERT, insertRequest(message(clientId, payload)));
     this.calls.push({ store, callId, payload });

@@ -141,6 +141,38 @@ describe.skipIf(lacks(suitsDirectWrites(tmpdir()) ? undefined : 'they need TMPDI
       expect([1, 2, 3].map(number => has(killed, number))).toEqual([true, true, true]);
     });
 
+    it('leave a repeatable write in memory until the next write that must survive', () => {
+      const engine = openBusy();
+      const write = vi.spyOn(fs, 'writeSync');
+      syncBuiltinESMExports();
+      engine.writeUnflushed(writer => writer.put(keyOf(1), valueFor(1)), true);
+      expect(write).not.toHaveBeenCalled();
+      engine.writeUnflushed(writer => writer.put(keyOf(2), valueFor(2)));
+      const killed = openKilled();
+      expect([1, 2].map(number => has(killed, number))).toEqual([true, true]);
+    });
+
+    it.each(['flush', 'async'] as const)(
+      'join a prefix and a value of any length with durability %s',
+      durability => {
+        const engine = openBusy(durability);
+        const prefix = Buffer.from('prefix');
+        const values = [0, 4000, 16_377, 16_378, 16_379, 4 * 4096 - 42, MIB - 6, MIB].map(bytes =>
+          Buffer.alloc(bytes, `<${bytes}>`),
+        );
+        for (const [at, value] of values.entries())
+          engine.write(
+            writer => writer.putBehind!(keyOf(at + 1), prefix, value),
+            () => undefined,
+          );
+        const killed = openKilled();
+        const wrong = values.filter(
+          (value, at) => !Buffer.concat([prefix, value]).equals(killed.get(keyOf(at + 1))!),
+        );
+        expect(wrong.length).toBe(0);
+      },
+    );
+
     it('show a value to the write that has made it', () => {
       const engine = openBusy();
       engine.writeUnflushed(writer => {

@@ -76,8 +76,10 @@ async function declareForEarlyWorker(site: Site): Promise<void> {
   expect(await viewer.subscribe('$share/crew/jobs/#')).toEqual([0x87]);
   expect((await site.broker.api.send('GET /api/v1/refusals')).body.items).toMatchObject([
     {
-      remedy: expect.stringContaining('allow subscribe $queue/NAME'),
-      clients: [{ detail: expect.stringContaining('"allow subscribe $queue/crew"') }],
+      remedy: expect.stringContaining('both rules that are named beside it'),
+      clients: [
+        { detail: expect.stringContaining('"allow subscribe $queue/crew" and "allow subscribe jobs/#"') },
+      ],
     },
   ]);
   await viewer.disconnect();

@@ -128,8 +128,8 @@ function frame<Value>(
 /** Collects the frames that a component sends. */
 class Wire {
   readonly frames: Buffer[] = [];
-  readonly send = (_peer: number, bytes: Uint8Array, start: number, end: number) =>
-    this.frames.push(Buffer.from(bytes.subarray(start, end))) > 0;
+  readonly send = (_peer: number, bytes: Uint8Array, start: number, end: number, parts: Uint8Array[] = []) =>
+    this.frames.push(Buffer.concat([bytes.subarray(start, end), ...parts])) > 0;
   readonly congested = () => false;
 
   /** Returns the first frame of each op code. */

@@ -8,6 +8,7 @@ import { Caller } from '../../../../src/broker/mqtt/peers/caller.js';
 import type { Links } from '../../../../src/broker/mqtt/peers/thread-peers.js';
 import { Publisher } from '../../../../src/broker/mqtt/publish/publisher.js';
 import { Router } from '../../../../src/broker/mqtt/routing/router.js';
+import { MemoryLedger } from '../../../../src/broker/mqtt/thread/memory-ledger.js';
 import { ByteReader } from '../../../../src/common/base/bytes.js';
 import { CounterBlock } from '../../../../src/common/base/metrics.js';
 import { OP } from '../../../../src/common/contract/contract.js';
@@ -106,7 +107,12 @@ export class SimMqtt {
       keys: node.keys,
       limits: LIMITS,
     });
-    this.dispatcher = new SimDispatcher({ router: this.router, deduplicationIds, clusterMs: thread.nowMs });
+    this.dispatcher = new SimDispatcher({
+      router: this.router,
+      ledger: new MemoryLedger(COUNTERS),
+      deduplicationIds,
+      clusterMs: thread.nowMs,
+    });
     this.dispatcher.dispatched = (publication, publisher) => this.dispatched(publication, publisher);
     this.tenant = this.router.tenant('acme');
     const { cacheLease } = this.router;

@@ -194,7 +194,20 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a status outlasted the will of its connection',
     file: 'test/sim/devices/scripts.test',
     test: 'does not outlast the will',
-    edits: [edit('src/broker/mqtt/status/resends', 'if (!isStored)', 'if (false)')],
+    edits: [edit('src/broker/mqtt/session/repeated-will', 'if (isAllowed)', 'if (false)')],
+  },
+  {
+    about:
+      "a topic forgot the will of a connection with the next message, and took that connection's late status",
+    file: 'test/sim/devices/scripts.test',
+    test: 'is followed by the will of a persistent session',
+    edits: [edit('src/storage/retain/retain', 'this.version >= WILL_ORDER_VERSION', 'false')],
+  },
+  {
+    about: 'a will was retained again, but its subscribers kept the message that it had replaced',
+    file: 'test/sim/devices/scripts.test',
+    test: 'is followed by the will of a client that has returned',
+    edits: [edit('src/broker/mqtt/session/repeated-will', 'if (isRetained) new', 'if (false) new')],
   },
   {
     about: 'a will followed its own repeat',

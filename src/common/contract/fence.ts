@@ -12,7 +12,7 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
  * | a takeover | session-dict/registrar.ts | the connection that owns the id |
  * | an attachment, a Clean Start | inbox/state/lifecycle.ts | the connection that attached the session last |
  * | the delivery of a will | session-dict/will-checks.ts | the connections of all nodes that answer |
- * | a status | retain/fence.ts | the connection that set the topic last |
+ * | a status | retain/fence.ts, will-order.ts | the connection that set the topic last, and those whose wills were published |
  *
  * Four words name the parts of this rule:
  *

@@ -27,7 +27,8 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  * - The reply is OK once the change is durable, and LIMIT if retainedMessagesMax or retainedBytesMax is reached,
  *   or a quota. The topic then has no message. A message at QoS 0 may be flushed a second
  *   after its reply.
- * - The reply is GONE if a newer connection with the same client id has set the topic (fence.ts).
+ * - The reply is GONE if a newer connection with the same client id has set the topic (fence.ts), or if the store has had
+ *   the will of the message's connection.
  * - A range below version 16 ignores the StatusWill.
  *
  * RETAIN_BATCH

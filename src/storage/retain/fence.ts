@@ -28,7 +28,7 @@ export const CLUSTER_CLOCKS: ClockBounds = {
 };
 export const LONE_CLOCK: ClockBounds = { aheadMsMax: 1000, skewMs: 0, plainSkewMs: Number.POSITIVE_INFINITY };
 
-/** With 'keep', the topic has a later message. With 'superseded', the client id has a newer connection. */
+/** With 'keep', the topic has a later message. With 'superseded', the connection has had its will, or a newer one has its id. */
 export type Verdict = 'replace' | 'keep' | 'superseded';
 
 export interface Decision {

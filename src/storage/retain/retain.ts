@@ -54,6 +54,7 @@ import {
   SUCCESSOR_VERSION,
   UNCERTAIN_WILL_VERSION,
 } from '../kv/migrate/old-rules.js';
+import { WILL_ORDER_VERSION } from '../kv/replicated/records.js';
 import type { RetainLimits } from './commands.js';
 import { RETAIN_COMMAND, readExpire, readSetLimits, SET_HEAD_BYTES } from './commands.js';
 import { CLUSTER_CLOCKS, type ClockBounds, decide, LONE_CLOCK, precedesStored } from './fence.js';
@@ -65,6 +66,7 @@ import { messageBytesOf, type Setter, setterOf, willBytesOf, writeSetter } from 
 import { TenantTotals } from './tenant-totals.js';
 import { FilterWalk, keyOfSet, topicKey, writeLevels } from './topic-key.js';
 import { WillHosts } from './will-hosts.js';
+import { WillOrder } from './will-order.js';
 
 /**
  * Component `retain` keeps the last retained message of each topic of a tenant, and finds those that match a new
@@ -122,6 +124,7 @@ export class RetainCoprocessor implements Coprocessor {
   readonly placements: Placements;
   readonly openWills: OpenWills;
   private readonly seenIds: SeenIds;
+  private readonly willOrder: WillOrder;
   /** All ranges of a store share these, because a lookup continues from one range into the next. */
   private readonly lateWills: LateWills;
   private readonly overtaken: OvertakenNotes;
@@ -159,6 +162,7 @@ export class RetainCoprocessor implements Coprocessor {
     this.placements = new Placements(SERVICE.RETAINED, rangeId);
     this.openWills = new OpenWills(rangeId);
     this.seenIds = new SeenIds(SERVICE.RETAINED, rangeId);
+    this.willOrder = new WillOrder(this.seenIds);
     this.clock = clock;
   }
 
@@ -215,7 +219,9 @@ export class RetainCoprocessor implements Coprocessor {
     const isRepeated = this.isRepeated(request, writer);
     const previous = writer.get(key);
     if (fence !== undefined && isDeparture(fence)) return this.depart(tenant, key, fence, writer);
-    const decision = fence && decide(fence, request.message, previous, isRepeated, this.clocks);
+    let decision = fence && decide(fence, request.message, previous, isRepeated, this.clocks);
+    if (decision !== undefined && !this.isLone && this.version >= WILL_ORDER_VERSION)
+      decision = this.willOrder.amend(decision, fence!, request, previous, writer);
     if (isRepeated || (decision !== undefined && decision.verdict !== 'replace')) {
       if (decision?.setter === undefined) this.noteLateWills(key, head, fence, undefined);
       else if (this.knows(SUCCESSOR_VERSION))

@@ -1,6 +1,7 @@
 /** The faults of old connections, step by step on three whole nodes. All times are virtual. */
 import { describe, expect, it, vi } from 'vitest';
 import { DROP, DROPS, WILLS } from '../../../src/common/base/metrics.js';
+import { WillOrder } from '../../../src/storage/retain/will-order.js';
 import { STEADY_DELAYS } from '../../support/sim/devices/delays.js';
 import type { WholeNode } from '../../support/sim/devices/node.js';
 import { ClientSocket } from '../../support/sim/devices/socket.js';
@@ -752,6 +753,65 @@ describe('a status that is published during a cut', () => {
     expect([panel.ended, world.retained('pump')]).toEqual([true, ['offline']]);
     expect(heardBy(watcher).at(-1)).toBe('pump offline');
   });
+
+  it.for([
+    ['a persistent session', PERSISTENT, false],
+    ['a client that has returned', {}, true],
+  ] as const)(
+    'is followed by the will of %s, although another message has replaced that',
+    ([, session, returns]) => {
+      const { world, time } = begin();
+      const [sick, well] = followerFirst(world);
+      const watchers = [watch(well, 'stored', PERSISTENT), watch(well, 'live')];
+      const arrive = (at: WholeNode) =>
+        answered(connect(at, 'panel', { ...session, ...willOn('pump') }), 'connack');
+      const [panel, other] = [arrive(sick), answered(connect(well, 'other'), 'connack')];
+      time.run(2000);
+      const repair = world.cut([sick]);
+      world.until(() => (heardBy(watchers[0]).includes('pump offline') ? undefined : 'no will'), 20_000);
+      time.run(500);
+      other.up({ ...online('pump'), payload: 'slow' });
+      time.run(500);
+      panel.up({ ...online('pump'), payload: 'fast', qos: 0 });
+      if (returns) arrive(well);
+      repair();
+      time.run(10_000);
+      expect(world.retained('pump')).toEqual(['offline']);
+      for (const watcher of watchers)
+        expect(heardBy(watcher)).toEqual(['pump offline', 'pump slow', 'pump offline']);
+    },
+  );
+
+  // A range of the previous format notes no connections, and any range forgets them after ten minutes.
+  it.for([true, false])(
+    'is followed by a will if a neighbour has left meanwhile, with notes %s',
+    hasNotes => {
+      using amend = vi.spyOn(WillOrder.prototype, 'amend');
+      if (!hasNotes) amend.mockImplementation(decision => decision);
+      const { world, time } = begin();
+      const [sick, well] = followerFirst(world);
+      const watcher = watch(well, 'watcher', PERSISTENT);
+      const [panel, neighbour] = ['a', 'b'].map(id =>
+        answered(
+          connect(sick, id, { will: { ...willOn('pump').will, payload: `${id} offline` } }),
+          'connack',
+        ),
+      );
+      const other = answered(connect(well, 'other'), 'connack');
+      time.run(2000);
+      const repair = world.cut([sick]);
+      time.run(1000);
+      other.up({ ...online('pump'), payload: 'slow' });
+      neighbour.hangUp();
+      time.run(500);
+      panel.up({ ...online('pump'), payload: 'fast', qos: 0 });
+      time.run(12_000);
+      repair();
+      time.run(10_000);
+      expect(world.retained('pump')).toEqual(['a offline']);
+      expect(heardBy(watcher).at(-1)).toBe('pump a offline');
+    },
+  );
 
   it('is replayed as a stored will under its own id, so that a further attempt is dropped', () => {
     const { world, time, sick, well } = begin();

@@ -58,10 +58,10 @@ export class StatusWrites {
    * Keeps trying to retain a stored will that is delivered without a majority. Its store repeats it too, but
    * subscribers drop that repeat. It would thus replace unseen whatever status they have read in the meantime.
    */
-  retainDelivered(will: Publication): void {
+  retainDelivered(will: Publication, done: () => void = () => undefined): void {
     const { stamp, deduplicationId } = will;
     if (stamp !== null && !this.unstored.has(deduplicationId))
-      this.retainWithRetries(will, deduplicationId, () => undefined);
+      this.retainWithRetries(will, deduplicationId, done);
   }
 
   /** Tells the store that a connection has ended without its will. */

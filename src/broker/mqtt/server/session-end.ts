@@ -11,6 +11,7 @@ import { InboxQueue } from '../delivery/inbox-queue.js';
 import { STALL_MS } from '../dispatch/stalls.js';
 import type { Publication } from '../message/publication.js';
 import type { UnfinishedEnd } from '../session/closing.js';
+import { repeatWillAfterOutage } from '../session/repeated-will.js';
 import type { Session } from '../session/session.js';
 import { detach } from '../subscriptions/attach.js';
 import { delayOf, wrapIfDelayed } from '../tenants/delayed-publish.js';
@@ -159,7 +160,7 @@ class SessionEnd implements UnfinishedEnd {
     const ticket = session.io.workLimits.endings.begin();
     if (fate !== 'publish' || sessions.cluster === null) return this.carryOut(session, fate, ticket);
     sessions.cluster.willCheck.checkWill(tenant.name, clientId, stamp!, isSuperseded => {
-      if (this.isWillPublishedElsewhere && !isSuperseded) retainWillAgain(session);
+      if (this.isWillPublishedElsewhere) repeatWillAfterOutage(session);
       this.carryOut(session, isSuperseded || this.isWillPublishedElsewhere ? WILL.DISCARD : fate, ticket);
     });
   }
@@ -282,20 +283,7 @@ function beginWill(session: Session, closedMs: number, dueMs: number, uncertaint
 /** Ends a session whose will another node has published, because it took this node for dead. */
 export function endAfterWill(session: Session): void {
   session.connection.declaredDead('drop-will');
-  retainWillAgain(session);
-}
-
-function retainWillAgain(session: Session): void {
-  const { will, stamp, tenant, turns, sessions } = session;
-  if (!will?.retain || stamp === null) return;
-  session.whenDispatched(() => {
-    const publication = will.toPublication(turns.clusterMs());
-    session.router.setTopic(publication, tenant);
-    sessions.statuses.resends?.retainAgain(
-      publication,
-      session.stampAt(stamp.connectedMs, stamp.connectedMs)!,
-    );
-  });
+  repeatWillAfterOutage(session);
 }
 
 /** Reports that a connection has ended without its will, behind its statuses, if the topic depends on that. */

@@ -42,6 +42,7 @@ import { deliverBatchTo, deliverSharedTo, deliverTo } from './deliver.js';
 import type { InflightIn } from './inflight-in.js';
 import { acknowledgePublish, countOverQuota } from './publish-ack.js';
 import { PublishedTopics } from './published-topics.js';
+import { repeatWill } from './repeated-will.js';
 import type { ShardSessions } from './sessions.js';
 import type { Will } from './will.js';
 
@@ -242,6 +243,7 @@ export class Session extends Publisher implements WatchedSession {
 
   override stampFor({ topicBytes, publishedAtMs }: Publication): StatusStamp | null {
     if (!this.isStatusTopic(topicBytes, 0, topicBytes.length)) return null;
+    this.will!.lastStatusMs = publishedAtMs;
     const stamp = this.stampAt(publishedAtMs, publishedAtMs);
     return stamp && { ...stamp, will: this.statusWill() };
   }
@@ -281,6 +283,7 @@ export class Session extends Publisher implements WatchedSession {
 
   override onSuperseded(): void {
     this.connection.declaredDead('drop-will');
+    repeatWill(this);
   }
 
   override beginSteps(): void {

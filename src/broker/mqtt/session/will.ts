@@ -28,6 +28,10 @@ export class Will {
   keptBy: number | undefined;
   /** True once it has been sent with a status of its connection, in a cluster (retain/orphaned-wills.ts). */
   isWithStatus = false;
+  /** The time of its connection's last status, or 0 if there was none. */
+  lastStatusMs = 0;
+  /** True once it has been retained a second time (repeated-will.ts). */
+  isRepeated = false;
   /** The second up to which the statuses of a large will have used their rate. */
   private usedUntilSecond = 0;
   private readonly kind: Kind;

@@ -9,8 +9,6 @@ const ENTRY_BYTES = 300;
 
 export class LoggedStatus {
   readonly topic: { readonly tenant: string; readonly name: string };
-  /** Identifies the connection that has published it. */
-  readonly nonce: number | undefined;
   readonly tick: number;
   /** The tick in which the status was published, or a later one in which it was stored. */
   lastTick: number;
@@ -28,7 +26,6 @@ export class LoggedStatus {
   constructor(status: Publication, tick: number) {
     const { tenant, name, receivers } = status.topic!;
     this.topic = { tenant: tenant.name, name };
-    this.nonce = status.stamp?.nonce;
     this.tick = this.lastTick = tick;
     this.publishedAtMs = status.publishedAtMs;
     this.hash = hashOfPayload(status);
@@ -79,8 +76,8 @@ export class StatusLog {
     this.entries.set(key, entry);
   }
 
-  latestOn(message: Publication): LoggedStatus | undefined {
-    return this.entries.get(keyOf(message));
+  has(tenant: string, topic: string): boolean {
+    return this.entries.has(keyFor(tenant, topic));
   }
 
   since(tick: number): LoggedStatus[] {
@@ -100,7 +97,11 @@ export class StatusLog {
 }
 
 function keyOf({ topic }: Publication): string {
-  return `${topic!.tenant.name}\0${topic!.name}`;
+  return keyFor(topic!.tenant.name, topic!.name);
+}
+
+function keyFor(tenant: string, topic: string): string {
+  return `${tenant}\0${topic}`;
 }
 
 function bytesOf(key: string): number {

@@ -1,5 +1,4 @@
 import { WaitGroup } from '../../../common/base/wait-group.js';
-import type { StatusStamp } from '../../../common/contract/fence.js';
 import type { LinkIdentity } from '../../../common/contract/hosts.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
 import { hashOfPayload } from '../message/payload-hash.js';
@@ -125,22 +124,6 @@ export class StatusResends {
     host.outage.resend = null;
     // The link may refuse frames until just before the next tick.
     if (hasLostFrames) host.outage.lostTick = ticks + 1;
-  }
-
-  /**
-   * Retains a will that another node has published during a cut, behind the last status of its connection. That node has dated
-   * it to the start of the cut. If it has yielded to another client's message, nothing else would end that status.
-   */
-  retainAgain(will: Publication, stamp: StatusStamp): void {
-    const logged = this.log.latestOn(will);
-    if (logged?.nonce !== stamp.nonce) return;
-    will.stamp = { ...stamp, dueMs: logged.publishedAtMs };
-    will.deduplicationId = this.dispatcher.deduplicationIds.next();
-    this.lookups.run([logged], ([{ status }]) => {
-      const isStored =
-        status?.client === stamp.client && hashOfPayload(status.publication) === hashOfPayload(will);
-      if (!isStored) this.dispatcher.statusWrites.retainDelivered(will);
-    });
   }
 
   private advance(host: Host, outage: Outage): void {

@@ -11,6 +11,7 @@
  * | had no majority to store a status | dispatch/status-writes.ts tries again |
  * | sent a session an older status last | checks.ts compares it with the store, once candidates.ts has found the topic |
  * | answered a SUBSCRIBE before a first status was stored | scans.ts looks the filter up again, and opens checks |
+ * | published a will before the last status of its connection | session/repeated-will.ts publishes it again |
  * | lost a status with a link | resends.ts sends it to that node, from log.ts, where it opens checks |
  *
  * Other retained messages cost one look into a filter (contract/retained-prefixes.ts). Where that does not suffice, they cost
@@ -52,6 +53,7 @@ const SYS = Buffer.from('$SYS/');
 
 export class Statuses implements StatusListener {
   readonly topics: NotedTopics;
+  readonly lookups: StatusLookups;
   private readonly io: StatusIo;
   private readonly watches: Watches;
   private readonly candidates: Candidates;
@@ -78,6 +80,7 @@ export class Statuses implements StatusListener {
     this.io = io;
     this.prefixes = dispatcher.router.retainedPrefixes;
     this.topics = topics;
+    this.lookups = lookups;
     this.watches = new Watches(io, topics, bounds.checks);
     this.checks = new StatusChecks(io, topics, this.watches, lookups, bounds, cluster !== null);
     this.candidates = new Candidates(topics, this.watches, lookups, this.checks);

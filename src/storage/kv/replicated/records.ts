@@ -63,6 +63,8 @@ export const DOWNTIME_VERSION = 17;
 export const REPAIR_TIME_VERSION = 17;
 /** The journal refers to the range's large entries instead of holding their messages (inbox/state/kept-entries.ts). */
 export const KEPT_ENTRIES_VERSION = 17;
+/** A range refuses a status whose connection has had its will, whatever the topic holds (retain/will-order.ts). */
+export const WILL_ORDER_VERSION = 17;
 
 /** The version of the previous release, and the lowest that is served. An older range is converted first (migrate/conversion.ts). */
 export const RANGE_VERSION_MIN = 16;

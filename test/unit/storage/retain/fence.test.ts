@@ -18,7 +18,7 @@ import {
   SUCCESSOR_VERSION,
   UNCERTAIN_WILL_VERSION,
 } from '../../../../src/storage/kv/migrate/old-rules.js';
-import { RANGE_VERSION } from '../../../../src/storage/kv/replicated/records.js';
+import { RANGE_VERSION, WILL_ORDER_VERSION } from '../../../../src/storage/kv/replicated/records.js';
 import { StoreCluster } from '../../../support/unit/storage/kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
 import { page, setRequest } from '../../../support/unit/storage/retain/retain-calls.js';
@@ -238,6 +238,45 @@ describe('a topic that clients share', () => {
       set(store, 'status', event(2, 101_000, 102_100, CLIENT));
       set(store, 'will', will);
       expect(retainedIn(store)).toEqual([payload]);
+    });
+  });
+
+  describe.each(['status', 'message', 'deletion'])('and a %s between an early will and its status', kind => {
+    /** Returns the reply to the status, and what the topic retains. */
+    function outcomeOf(version: number, order: string): [number, ...string[]] {
+      const [store] = new StoreCluster(1, version).stores;
+      const between = setRequest(order, kind === 'message' ? 'between' : '', { publishedAtMs: 103_000 });
+      const writes = {
+        will: () =>
+          set(
+            store,
+            'will',
+            { ...event(1, 100_000, 102_000, WILL), atMs: 104_500, uncertaintyMs: 100 },
+            order,
+          ),
+        between: () =>
+          kind === 'status'
+            ? set(store, 'between', event(2, 101_000, 103_000, CLIENT), order)
+            : store.call(1, OP.RETAIN_SET, between).u8(),
+        own: () => set(store, 'own', event(1, 100_000, 104_000, CLIENT), order),
+      };
+      const replies = Object.fromEntries(order.split(',').map(name => [name, writes[name]()]));
+      return [replies.own, ...retainedIn(store, order)];
+    }
+    const between = kind === 'deletion' ? [] : ['between'];
+
+    it('never ends with that status', () => {
+      const version = WILL_ORDER_VERSION;
+      expect(outcomeOf(version, 'will,between,own')).toEqual([STATUS.GONE, ...between]);
+      expect(outcomeOf(version, 'will,own,between')).toEqual([STATUS.GONE, 'will']);
+      expect(outcomeOf(version, 'own,will,between')).toEqual([STATUS.OK, 'will']);
+    });
+
+    it('is applied as every replica of the previous range version applies it', () => {
+      const version = WILL_ORDER_VERSION - 1;
+      expect(outcomeOf(version, 'will,between,own')).toEqual([STATUS.OK, 'own']);
+      expect(outcomeOf(version, 'will,own,between')).toEqual([STATUS.GONE, ...between]);
+      expect(outcomeOf(version, 'own,will,between')).toEqual([STATUS.OK, ...between]);
     });
   });
 

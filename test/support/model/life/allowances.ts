@@ -46,6 +46,8 @@ const REPLAY_MS = 5_000;
 const FLUSH_MS = 1_500;
 /** The copies of one attempt at a will arrive within this time. */
 const DELIVERY_MS = 250;
+/** The last messages of a connection arrive within this time before its end. */
+const LEAVING_MS = 5_000;
 
 export const ALLOWANCES: readonly Allowance[] = [
   // -- Missing messages ----------------------------------------------------------------------------------------
@@ -924,6 +926,28 @@ export const ALLOWANCES: readonly Allowance[] = [
     },
   },
   {
+    name: 'qos0-queue-of-slow-stop',
+    manual: [
+      [
+        'internals/races.md#queued-qos-0-messages',
+        'If its store is too slow, such a shutdown can also queue the last messages that a client has already received, which then arrive twice.',
+      ],
+    ],
+    excuses: { twice: it => isRequeuedByStop(it) && takeCopy(it) },
+    counterTest: but => {
+      const scene = new Scene({ qos: but('the message has QoS 1') ? 1 : 0 });
+      const message = scene.withQueueQos0(!but('queueQos0 is off')).send();
+      scene.receive(message);
+      if (but('the client had got it long before')) scene.wait(LEAVING_MS);
+      if (!but('the subscriber has stayed connected')) scene.returnTo(0);
+      if (but('a third copy comes')) scene.receive(message);
+      const leavesSessionsTo = but('the stop has ended in time') ? undefined : 'next start';
+      return scene
+        .receive(message)
+        .with({ endedNodes: [but('another node has stopped') ? 1 : 0], leavesSessionsTo });
+    },
+  },
+  {
     name: 'qos0-queue-of-node-declared-dead',
     manual: [
       [
@@ -1167,6 +1191,21 @@ function hasLeftDeadNode(it: Case<'loss'>, from: number, to: number): boolean {
     round.lostNodes?.includes(earlier.node) === true &&
     !hasEnded(round, earlier) &&
     hasReconnected(receiver, from, to)
+  );
+}
+
+/** Returns whether the first copy came shortly before a stop that ran out of time ended its connection. */
+function isRequeuedByStop(it: Case<'twice'>): boolean {
+  const { history, round, receiver, previous } = it;
+  const earlier = connectionAt(receiver, previous.at);
+  return (
+    history.queuesQos0 &&
+    receiver.profile.isPersistent &&
+    isLive(it) &&
+    round.leavesSessionsTo !== undefined &&
+    hasEnded(round, earlier) &&
+    followsReconnect(it) &&
+    earlier.endedAt! - previous.at < LEAVING_MS
   );
 }
 

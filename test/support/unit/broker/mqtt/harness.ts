@@ -4,7 +4,7 @@ import { expect } from 'vitest';
 import { OP } from '../../../../../src/common/contract/contract.js';
 import { HOST_PEER } from '../../../../../src/common/contract/hosts.js';
 import { FakeSocket } from './fake-socket.js';
-import { InlineNode } from './inline-node.js';
+import { type BrokerOptions, InlineNode } from './inline-node.js';
 import { type ConnectOptions, TestClient } from './test-client.js';
 
 export type { BrokerOptions } from './inline-node.js';
@@ -18,11 +18,11 @@ export class Broker extends InlineNode {
     for (const client of this.open) if (client.shard === peer - 1) client.socket.handler = null;
   }
 
-  /** Simulates a crash of the process, and returns a new broker on the same database. */
-  crashed(): Broker {
+  /** Simulates a crash of the process, perhaps during a stop, and returns a new broker on the same database. */
+  crashed(previousStop?: BrokerOptions['previousStop']): Broker {
     this.mesh.close();
     const { engine, storeRandom: random } = this;
-    return new Broker({ ...this.options, left: { engine, random }, wallMs: this.wallMs });
+    return new Broker({ ...this.options, left: { engine, random }, wallMs: this.wallMs, previousStop });
   }
 
   /** A socket to a shard; nothing is sent yet. */

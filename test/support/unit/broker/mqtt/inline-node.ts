@@ -30,6 +30,7 @@ import {
   retainedPrefixesMemory,
 } from '../../../../../src/common/contract/retained-prefixes.js';
 import type { OfflineReport } from '../../../../../src/common/contract/shortages.js';
+import type { NodeStop } from '../../../../../src/common/contract/stop.js';
 import type { GuardedIntercept } from '../../../../../src/common/plugin/guard.js';
 import {
   type Authenticator,
@@ -114,6 +115,8 @@ export interface BrokerOptions {
   readonly wallMs?: number;
   /** The database of an earlier broker, and the state of its store's random generator. */
   readonly left?: { readonly engine: FillableEngine; readonly random: number };
+  /** The record of a stop that has left sessions to this start. */
+  readonly previousStop?: NodeStop | undefined;
 }
 
 /** A database that can be full. */
@@ -368,6 +371,7 @@ export class InlineNode {
       writeBarrierWire: NO_NODES,
       flush: () => undefined,
       isGone: () => false,
+      previousStop: this.options.previousStop,
       freeDiskBytes: this.options.freeDiskBytes,
       onSessionEnded: (session, end) => this.onSessionEnded?.(session, end),
       onOfflineReport: report => void this.offlineReports.push(report),

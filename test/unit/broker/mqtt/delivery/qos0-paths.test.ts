@@ -1,5 +1,5 @@
 /** `features.queueQos0` on a broker without sockets and clocks. */
-import { afterEach, describe, expect, it } from 'vitest';
+import { afterEach, describe, expect, it, vi } from 'vitest';
 import { ENDS_AT_STOP_MAX } from '../../../../../src/broker/mqtt/session/closing.js';
 import { RESUME_HOLD_MS } from '../../../../../src/broker/mqtt/thread/turns.js';
 import { DROP } from '../../../../../src/common/base/metrics.js';
@@ -164,6 +164,32 @@ describe('a stop', () => {
     expect(stopping.end()).toMatchObject({ left: 0, abandoned: 0 });
     broker = broker.crashed();
     expect(resume().receive()).toEqual(numbers(2));
+  });
+
+  it('repeats a delivered message instead of losing later ones, if the store lags behind its flush', () => {
+    start();
+    const [backend, publisher] = [resume(), broker.connect({ shard: 1 })];
+    backend.subscribe('t/#');
+    // An overloaded store reads the ring of the publisher's thread later than that of the backend's.
+    const unread: Parameters<typeof broker.store.handle>[] = [];
+    const handle = broker.store.handle.bind(broker.store);
+    const lag = vi.spyOn(broker.store, 'handle').mockImplementation((peer, bytes, from, to) => {
+      if (peer === publisher.shard + 1)
+        unread.push([peer, Buffer.from(bytes.subarray(from, to)), 0, to - from]);
+      else handle(peer, bytes, from, to);
+    });
+    publishAll(publisher, ['delivered']);
+    expect(backend.receive()).toEqual(['delivered']);
+    broker.shards[0].sessions.flusher.stopWithin(1_000);
+    stop();
+    broker.advance(1_000);
+    publishAll(publisher, ['later']);
+    lag.mockRestore();
+    for (const frame of unread) handle(...frame);
+    broker.mesh.schedule(broker.storePeer);
+    broker.advance(2_000);
+    broker = broker.crashed();
+    expect(resume().receive()).toEqual(['delivered', 'later']);
   });
 
   it('reports a session whose held messages it cannot store', () => {

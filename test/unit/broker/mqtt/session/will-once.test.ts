@@ -1,11 +1,12 @@
 /** Wills and QoS 2 for shared groups, with a death or an outage at each step. */
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { listWills } from '../../../../../src/broker/mqtt/server/thread-stop.js';
 import { dueSince } from '../../../../../src/broker/session-dict/deferred-wills.js';
 import { PendingWills } from '../../../../../src/broker/session-dict/pending-wills.js';
 import { ByteReader } from '../../../../../src/common/base/bytes.js';
 import { WILLS } from '../../../../../src/common/base/metrics.js';
 import { STATUS } from '../../../../../src/common/contract/contract.js';
+import { STOP_GRACE_MS } from '../../../../../src/common/contract/session-dict.js';
 import { readLeftWills } from '../../../../../src/common/contract/stop.js';
 import { cases, SEED } from '../../../../support/seed.js';
 import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
@@ -53,6 +54,21 @@ describe('the will of a persistent session', () => {
       const all = [got('plain'), got('m1', 'm2'), subscriber(next, 'state').receive()];
       expect(all, `${turns} turns`).toEqual([['offline'], ['offline'], ['offline']]);
     }
+  });
+
+  it('is queued after the grace period if a stop was killed when it was only retained', () => {
+    const broker = open();
+    subscriber(broker, 'state', kept('reader'));
+    const device = broker.connect(kept('device', { will: WILL }));
+    vi.spyOn(broker.shards[0].dispatcher.inserts, 'send').mockReturnValue();
+    device.cut();
+    const next = broker.crashed({ atMs: broker.wallMs, defersWills: true });
+    const reader = next.connect(kept('reader'));
+    next.pass(10_000);
+    expect([subscriber(next, 'state').receive(), reader.receive()]).toEqual([['offline'], []]);
+    next.pass(STOP_GRACE_MS);
+    next.advance(2000);
+    expect(reader.receive()).toEqual(['offline']);
   });
 
   it('comes once to clients of another thread, also to one that subscribes after its own thread has died', {

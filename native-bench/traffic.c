@@ -23,7 +23,7 @@ enum meeting { MEET_ALL, MEET_OWN, MEET_GROUP, MEET_BY_TOPIC };
 #define SLOW_READ_INTERVAL_NS (NANOSECONDS / 10)
 
 struct counts {
-  uint64_t received, duplicates, disordered, stray, moved, unknown_acks, disconnects, stalls;
+  uint64_t received, duplicates, disordered, stray, moved, overtaken, unknown_acks, disconnects, stalls;
 };
 
 static struct {
@@ -67,7 +67,8 @@ static void record_shared(uint32_t member, const struct stamp *stamp) {
   bool late = stamp->sequence < *next;
   if (!late) *next = stamp->sequence + 1;
   if (flow_record(&traffic.flows[at], stamp->sequence) == FLOW_DUPLICATE) traffic.counts.duplicates++;
-  else if (late) traffic.counts.disordered++;
+  else if (late && traffic.options->ordered) traffic.counts.disordered++;
+  else if (late) traffic.counts.overtaken++; /* MQTT promises no order within $share (MQTT 5, 4.6). */
 }
 
 /* Messages for different receivers may overtake each other, so order is judged for each receiver. */
@@ -355,6 +356,7 @@ static void report_members(void) {
     if (received > most) most = received;
   }
   report_count("movedBetweenMembers", traffic.counts.moved);
+  report_count("overtakenAtAMember", traffic.counts.overtaken);
   report_count("fewestOfAMember", fewest);
   report_count("mostOfAMember", most);
 }

@@ -2,7 +2,7 @@ import { assert } from '../../../common/base/assert.js';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../../common/base/bytes.js';
 import { OP, type Op, STATUS, type Status } from '../../../common/contract/contract.js';
 import { isRemote } from '../../../common/contract/hosts.js';
-import type { WorkLimit } from '../thread/work-limit.js';
+import { slotsFor, type WorkLimit } from '../thread/work-limit.js';
 import { CallTable } from './call-table.js';
 import { STORE_LOSS, type StoreLoss } from './store-loss.js';
 
@@ -44,15 +44,17 @@ class Waiting {
   readonly call: Call;
   /** The ticket of a request to a store, and otherwise 0. */
   readonly ticket: number;
+  readonly slots: number;
   /** The number of a request that carries a message to a store, and otherwise 0. */
   readonly message: number;
 
-  constructor(id: number, peer: number, op: Op, call: Call, ticket: number, message: number) {
+  constructor(id: number, peer: number, op: Op, call: Call, ticket: number, slots: number, message: number) {
     this.id = id;
     this.peer = peer;
     this.op = op;
     this.call = call;
     this.ticket = ticket;
+    this.slots = slots;
     this.message = message;
   }
 }
@@ -155,9 +157,11 @@ export class Caller {
     const isMessage = op === OP.INBOX_INSERT || op === OP.RETAIN_SET || op === OP.RETAIN_BATCH;
     // Attaching and detaching have limits of their own.
     const isLimited = isMessage || op === OP.INBOX_SUBSCRIBE || op === OP.INBOX_UNSUBSCRIBE;
-    const ticket = isLimited && call.isUnlimited !== true ? (this.storeRequests?.begin() ?? 0) : 0;
+    const slots = slotsFor(this.writer.length);
+    const ticket = isLimited && call.isUnlimited !== true ? (this.storeRequests?.begin(slots) ?? 0) : 0;
     if (isMessage) this.openMessages++;
-    this.waiting.add(new Waiting(this.lastId, peer, op, call, ticket, isMessage ? ++this.sentMessages : 0));
+    const message = isMessage ? ++this.sentMessages : 0;
+    this.waiting.add(new Waiting(this.lastId, peer, op, call, ticket, slots, message));
   }
 
   /** Like `send`, but the frame becomes readable before this turn's frames to other threads. */
@@ -234,7 +238,7 @@ export class Caller {
   private forget(waiting: Waiting): void {
     this.waiting.delete(waiting);
     if (waiting.message !== 0) this.openMessages--;
-    if (waiting.ticket !== 0) this.storeRequests!.end(waiting.ticket);
+    if (waiting.ticket !== 0) this.storeRequests!.end(waiting.ticket, waiting.slots);
   }
 
   /** Calls `done`, possibly at once, when the stores have answered the messages that are pending now. */

@@ -118,6 +118,7 @@ it('shows a bound key no message of a denied topic', async () => {
   const { id } = (await operator.send('GET /api/v1/delayed?filter=data/secret')).body.items[0];
   for (const path of [
     'v1/retained/message?topic=data/secret',
+    'v1/trace/payload?topic=data/secret&node=a&id=any',
     `v1/delayed/${id}`,
     'v1/archive/series?topic=data/secret',
     'v5/mqtt/retainer/message/data%2Fsecret',

@@ -69,11 +69,12 @@ import {
 } from '../../src/common/contract/remote.js';
 import {
   departureFence,
-  isStatusLookup,
+  LOOKUP,
   OVERTAKEN,
   type RetainFence,
   RetainReader,
   readLookup,
+  readLookupKind,
   readStatusHead,
   SET_BY,
   writeOvertaken,
@@ -314,7 +315,7 @@ golden.format(
       writeStatusLookup(writer, request, ['state']),
     reader => {
       const request = readLookup(reader);
-      return isStatusLookup(reader) && request;
+      return readLookupKind(reader) === LOOKUP.STATUSES && request;
     },
   ),
   { tenant: 'acme', nowMs: NOW_MS, messagesMax: 3, bytesMax: 4, cursor: Buffer.alloc(0) },

@@ -3,12 +3,30 @@ import { WILL_DETAIL } from '../../common/contract/trace.js';
 import type { InputOf, ResultOf } from '../api/calls.js';
 import { type Live, useLiveRendering } from './live.js';
 import { whenVisible } from './loading.js';
-import { messageOf, stream } from './requests.js';
+import { call, messageOf, stream } from './requests.js';
+import { payloadOf } from './values/bytes.js';
 
 export type TraceEvent = ResultOf<'GET /api/v1/trace'>;
 
 export function isWill({ detail }: TraceEvent): boolean {
   return detail === WILL_DETAIL;
+}
+
+/** Returns the function that reads all of an event's payload, unless its node has not kept that. */
+export function wholeReaderOf(event: TraceEvent): (() => Promise<Uint8Array>) | undefined {
+  const { payloadId: id, payloadBytes = 0, node, tenant, topic = '' } = event;
+  if (id === undefined) return undefined;
+  return async () => {
+    const whole = new Uint8Array(payloadBytes);
+    for (let offset = 0; offset < whole.length;) {
+      const { bytes } = payloadOf(
+        await call('GET /api/v1/trace/payload', { id, node, tenant, topic, offset }),
+      );
+      whole.set(bytes, offset);
+      offset += bytes.length;
+    }
+    return whole;
+  };
 }
 
 export interface Tracing extends Live {

@@ -169,6 +169,7 @@ export const message = model('Message', {
   topic: z.string(),
   qos: z.int(),
   retain: z.boolean(),
+  isWill: z.boolean().optional().describe('True for a retained will. A queue does not store this.'),
   publishedAtMs: time,
   payloadBytes: z.int().describe('The length of the whole payload. payloadBase64 may be only its beginning.'),
   payloadBase64: z.string(),

@@ -50,12 +50,16 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  *   `$` [MQTT-4.7.2-1].
  * - Each node keeps its own `$SYS/` topics, so either all filters of a lookup are below `$SYS/` or none is.
  *
+ * RETAIN_LOOKUP for an operator
+ *   request: the same, and then u8 2
+ *   reply:   the same, but the flags of a will's Message include {@link FOUND_WILL}. The previous release sets no such flag.
+ *
  * RETAIN_LOOKUP of device statuses (fence.ts)
  *   request: the same, with topics as filters, and then u8 1
  *   reply:   u8 STATUS, u32 0, and for each of the first topics: u8 0, or u8 1, u53 decidedMs, u32 client, Message
  * - A concurrent status has u8 3 in place of u8 1.
  *
- * Both replies end with u8 2 if the store's wait for earlier writes has timed out.
+ * All replies end with u8 2 if the store's wait for earlier writes has timed out.
  *
  * RETAIN_WILL, which only a standalone node sends (retain/open-wills.ts)
  *   request: u53 deduplication id of a will, [LeftWill (contract/stop.ts)]
@@ -370,18 +374,23 @@ function readFilters(reader: ByteReader, filtersMax: number): Uint8Array[] {
   return filters;
 }
 
+/** The last byte of a RETAIN_LOOKUP. A plain one has none. */
+export const LOOKUP = { PLAIN: 0, STATUSES: 1, MARKED_WILLS: 2 } as const;
+/** Marks a will in the first byte of a Message, in the reply to a lookup with MARKED_WILLS. */
+export const FOUND_WILL = 32;
+
 export function writeStatusLookup(
   writer: ByteWriter,
   request: Omit<LookupRequest, 'filters'>,
   topics: readonly string[],
 ): void {
   writeLookup(writer, request, topics);
-  writer.u8(1);
+  writer.u8(LOOKUP.STATUSES);
 }
 
-/** Reads the end of a request, behind all its filters. */
-export function isStatusLookup(reader: ByteReader): boolean {
-  return reader.remaining > 0 && reader.u8() === 1;
+/** Reads the end of a request, behind all its filters, and returns one of {@link LOOKUP}. */
+export function readLookupKind(reader: ByteReader): number {
+  return reader.remaining > 0 ? reader.u8() : LOOKUP.PLAIN;
 }
 
 /** Returns whether a whole RETAIN_LOOKUP frame is the broker's own check of statuses. */
@@ -389,7 +398,7 @@ export function asksForStatuses(frame: ByteReader): boolean {
   frame.u8();
   frame.u32();
   readLookup(frame);
-  return isStatusLookup(frame);
+  return readLookupKind(frame) === LOOKUP.STATUSES;
 }
 
 /** Reads the start of a reply. Returns false if it comes from a release that cannot look up statuses. */

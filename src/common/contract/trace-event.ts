@@ -46,6 +46,10 @@ export const traceEventSchema = z.object({
   retain: z.boolean().optional(),
   payloadBytes: z.number().optional().describe('The length of the whole payload.'),
   payloadBase64: z.string().optional().describe('The first 1,024 bytes of the payload.'),
+  payloadId: z
+    .string()
+    .optional()
+    .describe('Names a longer payload for /api/v1/trace/payload. Only in a trace with `keep=payloads`.'),
   sparkplug: sparkplugViewSchema.optional().describe('Only in a trace with `decode=sparkplug`.'),
   reason: z
     .string()

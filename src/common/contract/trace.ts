@@ -25,6 +25,8 @@ export interface TraceFilter {
   readonly packets: 'all' | 'published';
   /** True if the threads are to report `whole` and `birth`. */
   readonly isSparkplug?: boolean;
+  /** True if the threads are to keep the payloads that their events cut off, and to report `payloadId`. */
+  readonly keepsPayloads?: boolean;
 }
 
 export type TraceEvent = Data<typeof traceEventSchema>;

@@ -11,10 +11,11 @@ import {
   forEachSet,
   isDeparture,
   isPlain,
-  isStatusLookup,
+  LOOKUP,
   type RetainFence,
   RetainReader,
   readLookup,
+  readLookupKind,
 } from '../../common/contract/retain.js';
 import type { RetainedPrefixes } from '../../common/contract/retained-prefixes.js';
 import { ImportProgress, peekSource, peekStepBody } from '../kv/coprocessor/import-progress.js';
@@ -520,7 +521,9 @@ export class RetainCoprocessor implements Coprocessor {
     const prefix = tenantKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC).copy();
     const scan = new Scan(prefix, nowMs, messagesMax, bytesMax, output, this.clock);
     const doneAt = beginPage(output, STATUS.OK);
-    if (isStatusLookup(input)) {
+    const kind = readLookupKind(input);
+    scan.marksWills = kind === LOOKUP.MARKED_WILLS;
+    if (kind === LOOKUP.STATUSES) {
       for (let at = 0; at < filters.length && (at === 0 || scan.goesOn); at++)
         scan.findStatus(
           reader,

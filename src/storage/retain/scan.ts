@@ -3,7 +3,7 @@ import { ByteReader as Reader, ByteWriter as Writer } from '../../common/base/by
 import type { MonotonicClock } from '../../common/base/env.js';
 import { STATUS } from '../../common/contract/contract.js';
 import { MessageHead, remainingSeconds } from '../../common/contract/message.js';
-import { beginPage, endPage, writeStatusHead } from '../../common/contract/retain.js';
+import { beginPage, endPage, FOUND_WILL, SET_BY, writeStatusHead } from '../../common/contract/retain.js';
 import type { KvReader } from '../kv/engine/engine.js';
 import { prefixEnd } from '../kv/keys.js';
 import { dueMsOf } from './fence.js';
@@ -25,6 +25,7 @@ const STEPS_MAX = 6; // @tiny 0 1
 
 /** Scans retained messages for the filters of one lookup, within a shared budget. */
 export class Scan {
+  marksWills = false;
   private readonly prefix: Uint8Array;
   private readonly nowMs: number;
   private readonly messagesMax: number;
@@ -171,7 +172,10 @@ export class Scan {
 
   private take(value: Uint8Array): void {
     if (this.hasExpired(value)) return;
+    const start = this.output.length;
     this.output.raw(value, 0, this.message.payloadEnd);
+    if (this.marksWills && (setterOf(value)?.setBy ?? SET_BY.CLIENT) !== SET_BY.CLIENT)
+      this.output.bytes[start]! |= FOUND_WILL;
     this.bytes += value.length;
     this.count++;
     this.visits += TAKE_VISITS;

@@ -2,6 +2,7 @@
  * Checks in Chromium that pages say what they leave out, and offer only what can be done.
  * With `SHOALMQ_SCREENSHOTS=FOLDER` the pages are saved there.
  */
+import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -13,8 +14,10 @@ import { Broker } from '../../support/e2e/broker.js';
 import { connect, cutAllClients } from '../../support/e2e/client/client.js';
 import { ClusterHost, expectReplicated, startAll } from '../../support/e2e/cluster-host.js';
 import { DEADLINE_MS, eventually } from '../../support/e2e/deadline.js';
-import { QUIET } from '../../support/long/browser.js';
+import { downloadOf, QUIET } from '../../support/long/browser.js';
 import { findProgram, lacksProgram } from '../../support/requirements.js';
+
+const LARGE = { 'limits.packetBytesMax': 8_000_000 };
 
 /** Starts a server that rejects every record of a sink. */
 async function rejectingPort(): Promise<number> {
@@ -43,11 +46,11 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the dashboard on %i node
 
   beforeAll(async () => {
     if (nodeCount === 1) {
-      brokers.push(new Broker({ set: { 'admin.port': 0, 'threads.mqtt': 1 } }));
+      brokers.push(new Broker({ set: { 'admin.port': 0, 'threads.mqtt': 1, ...LARGE } }));
       await brokers[0].start();
     } else {
       const hosts: ClusterHost[] = [];
-      for (const name of ['a', 'b', 'c']) hosts.push(await ClusterHost.make(name, hosts[0]));
+      for (const name of ['a', 'b', 'c']) hosts.push(await ClusterHost.make(name, hosts[0], LARGE));
       brokers.push(...hosts.map(({ broker }) => broker));
       await startAll(hosts);
       await expectReplicated(hosts);
@@ -83,6 +86,21 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the dashboard on %i node
     await picture('live-chart');
   });
 
+  it('downloads a live payload of any size from the node of its publisher', async () => {
+    const device = await connect(brokers.at(-1), { version: 5 });
+    await visit('topics?filter=scan&topic=scan');
+    await page.reload();
+    await page.getByText('live', { exact: true }).waitFor();
+    const payloads = [randomBytes(2_000), randomBytes(6_000_000)];
+    for (const payload of payloads) await device.publish('scan', payload, { qos: 1 });
+    await sees('Last values (2)');
+    await button('Pause').click();
+    await picture('live-download');
+    expect((await downloadOf(button('Download'))).hex).toBe(payloads[1].toString('hex'));
+    await page.locator('.values button').last().click();
+    expect((await downloadOf(button('Download'))).hex).toBe(payloads[0].toString('hex'));
+  });
+
   it('says that a live chart lacks the ends of long messages, and those of a pause', async () => {
     const device = await connect(brokers.at(-1), { version: 5 });
     await visit('topics?filter=press&topic=press');
@@ -91,8 +109,6 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the dashboard on %i node
     for (const payload of ['{"bar":2}', JSON.stringify({ log: 'x'.repeat(9000), bar: 99 })])
       await device.publish('press', payload, { qos: 1 });
     await sees('Of 1 message, this page gets only the first 1.0 kB');
-    await sees('The whole payload can be downloaded below, if');
-    expect(await button('Download').count()).toBe(0);
     await sees('2 messages on 1 topic since this page opened');
     expect(await page.getByText('without this number').count()).toBe(0);
     await button('Pause').click();

@@ -427,6 +427,33 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard of a lone node', () => 
     await sees('ON and true are drawn as 1');
   });
 
+  it.each([
+    ['a clean', {}],
+    ['a persistent', { clean: false, expiry: 60 }],
+  ])('marks the retained will of %s session, and no status with the same text', async (_, session) => {
+    const options = (name: string) => ({
+      version: 5 as const,
+      clientId: `mast-${name}`,
+      will: { topic: `mast/${name}`, payload: 'off', qos: 1 as const, retain: true },
+      ...session,
+    });
+    const [alive, dead] = [await connect(broker, options('alive')), await connect(broker, options('dead'))];
+    await alive.publish('mast/alive', 'off', { qos: 1, retain: true });
+    await dead.publish('mast/dead', 'on', { qos: 1, retain: true });
+    dead.drop();
+    await eventually(async () =>
+      expect((await api.run('retained', 'list', 'mast/#')).stdout).toMatch(/^mast\/dead .*last will/m),
+    );
+    await visit('retained?filter=mast/%23');
+    await shows('td:nth-child(2)', [' off', 'last will off']);
+    await expectToFit('retained-will');
+    await follow('filter=none&topic=mast/dead');
+    await page.getByRole('region', { name: 'Retained message' }).getByText('last will').waitFor();
+    await shows('.level:has(.badge) > :first-child', ['dead']);
+    await expectToFit('retained-will-tree');
+    await alive.disconnect();
+  });
+
   it('deletes the retained topic with a final space that was typed', async () => {
     await retain(broker, ['sp/end', 'sp/end ']);
     await visit('retained?filter=sp/%23');

@@ -11,7 +11,7 @@ import { size } from '../values/format.js';
 import { DownloadButton } from '../widgets/download.js';
 import { Input, Select, type Values } from '../widgets/forms.js';
 import { Card, Empty, Heading, Link, NameLink, When } from '../widgets/layout.js';
-import { PayloadPreview } from '../widgets/payload.js';
+import { PayloadPreview, WillMark } from '../widgets/payload.js';
 import { Search } from '../widgets/search.js';
 import { PagedTable } from '../widgets/table.js';
 import { RetainedDeletion } from './retained-deletion.js';
@@ -21,6 +21,12 @@ const AGES_SECONDS = [3_600, ...[1, 7, 30, 90, 365].map(days => days * 86_400)];
 
 const topicCell = ({ topic }: { readonly topic: string }) => (
   <NameLink to="topics" params={{ topic }} text={topic} />
+);
+
+const payloadCell = (message: ItemOf<'GET /api/v1/retained'>) => (
+  <>
+    {message.isWill && <WillMark />} <PayloadPreview payload={payloadOf(message)} />
+  </>
 );
 
 /** The address may name another age than the usual ones. */
@@ -104,7 +110,7 @@ function Messages(props: {
       keyOf={({ topic }) => topic}
       columns={[
         { title: 'Topic', cell: topicCell },
-        { title: 'Payload', cell: message => <PayloadPreview payload={payloadOf(message)} /> },
+        { title: 'Payload', cell: payloadCell },
         { title: 'Size', cell: ({ payloadBytes }) => size(payloadBytes), isNumber: true, isOptional: true },
         { title: 'QoS', cell: ({ qos }) => String(qos), isNumber: true, isOptional: true },
         { title: 'Published', cell: ({ publishedAtMs }) => <When atMs={publishedAtMs} /> },

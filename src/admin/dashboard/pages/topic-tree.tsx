@@ -222,7 +222,7 @@ function Level({ topic, name, retained, live, ...props }: LevelProps): VNode {
       >
         {name === '' ? <span class="muted">(empty)</span> : <Name text={name} />}
         {retained?.message && <span class="flag" role="img" aria-label="retained" title="Retained" />}
-        {seen && message === seen && isWill(seen) && <WillMark />}
+        {(seen && message === seen ? isWill(seen) : stored?.isWill) && <WillMark />}
         <span class="grow">
           {message ? (
             <MessagePreview message={message} />

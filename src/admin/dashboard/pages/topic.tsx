@@ -7,7 +7,7 @@ import { NEVER, useLoad, usePages } from '../loading.js';
 import { linkWith, refine } from '../location.js';
 import { call } from '../requests.js';
 import { useOneTenant, useSession } from '../session.js';
-import { isWill, type TraceEvent } from '../tracing.js';
+import { isWill, type TraceEvent, wholeReaderOf } from '../tracing.js';
 import { base64OfHex, isCut, payloadOf } from '../values/bytes.js';
 import { FieldError } from '../values/field-errors.js';
 import { count, plural, precise, size, timeOfDay } from '../values/format.js';
@@ -117,12 +117,12 @@ function LiveValues({ values }: Pick<TopicProps, 'values'>): VNode {
       </p>
       {shown.sparkplug && <Metrics view={shown.sparkplug} />}
       {(!shown.sparkplug || shown.sparkplug.error) && (
-        <Payload topic={shown.topic!} payload={payloadOf(shown)} previous={previous && payloadOf(previous)} />
-      )}
-      {!shown.sparkplug && isCut(payloadOf(shown)) && (
-        <p class="muted">
-          The whole payload can be downloaded below, if the message is retained or the archive records it.
-        </p>
+        <Payload
+          topic={shown.topic!}
+          payload={payloadOf(shown)}
+          readWhole={wholeReaderOf(shown)}
+          previous={previous && payloadOf(previous)}
+        />
       )}
       <NumberChart values={values} />
       <h3>Last values ({count(values.length)})</h3>

@@ -48,7 +48,7 @@ export function TopicsPage({ params: { filter = '#', topic } }: PageProps): VNod
     else if (event.kind === 'in' && event.topic !== undefined) tree.add(event.topic, event);
   };
   const live = useTrace(
-    { topic: filter, packets: 'published', seconds: TRACE_SECONDS, tenant, decode },
+    { topic: filter, packets: 'published', seconds: TRACE_SECONDS, tenant, decode, keep: 'payloads' },
     onEvent,
     true,
   );

@@ -4,7 +4,7 @@ import type { ResultOf } from '../../api/calls.js';
 import { payloadOf } from '../values/bytes.js';
 import { count } from '../values/format.js';
 import { Facts, Name, When } from './layout.js';
-import { Payload } from './payload.js';
+import { Payload, WillMark } from './payload.js';
 import { Metrics, type SparkplugView } from './sparkplug.js';
 
 export type StoredMessage = ResultOf<'GET /api/v1/retained/message'>;
@@ -25,7 +25,11 @@ export function Message({
       {(!decoded || decoded.error) && <Payload topic={message.topic} payload={payloadOf(message)} />}
       <Facts
         facts={{
-          Published: <When atMs={message.publishedAtMs} />,
+          Published: (
+            <>
+              <When atMs={message.publishedAtMs} /> {message.isWill && <WillMark />}
+            </>
+          ),
           QoS: message.qos,
           Expires:
             messageExpiryInterval === undefined ? undefined : `in ${duration(messageExpiryInterval * 1000)}`,

@@ -42,7 +42,7 @@ interface PayloadProps {
   readonly topic: string;
   readonly payload: PayloadBytes;
   /** Reads all of a payload that is cut. */
-  readonly readWhole?: () => Promise<Uint8Array>;
+  readonly readWhole?: (() => Promise<Uint8Array>) | undefined;
   /** The payload of the message before. The values of JSON that differ from it are marked. */
   readonly previous?: PayloadBytes | undefined;
 }

@@ -4,14 +4,23 @@
  * second on the same way back. A trace never slows a client down or holds memory without a bound: it skips events
  * instead, and says so.
  */
+import { z } from 'zod';
 import { everyTick } from '../../../common/base/io/every-tick.js';
 import { feature } from '../../control/control.js';
+import { nodeRequest, objectOf } from '../../control/nodes.js';
 import { TopicRights } from '../clients/topic-rights.js';
 import { recordsFeature } from '../records/feature.js';
-import { RUNNING_TRACES, TRACE_BATCH } from './thread-messages.js';
+import {
+  KEPT_PAYLOAD,
+  type PayloadPart,
+  type PayloadRequest,
+  RUNNING_TRACES,
+  TRACE_BATCH,
+} from './thread-messages.js';
 import { TraceHub, traceMessage } from './trace-hub.js';
 
 const TICK_MS = 250;
+const THREAD_TIMEOUT_MS = 3_000;
 
 export const tracesFeature = feature({
   name: 'traces',
@@ -35,7 +44,23 @@ export const tracesFeature = feature({
       setThreadTraces: traces => threads.publish(RUNNING_TRACES, traces),
     });
     threads.onReport(TRACE_BATCH, batch => hub.onBatch(batch));
-    return { hub, close: everyTick(TICK_MS, () => hub.tick()).close };
+    const { payload } = nodes.serve('traces', {
+      payload: nodeRequest({
+        request: objectOf<PayloadRequest>(),
+        response: z.array(objectOf<PayloadPart>()),
+        deadlineMs: 2 * THREAD_TIMEOUT_MS,
+        async handle(request) {
+          const parts = threads.mqtt.map(thread =>
+            threads.request(thread, KEPT_PAYLOAD, request, THREAD_TIMEOUT_MS).catch(() => undefined),
+          );
+          return (await Promise.all(parts)).filter(part => part !== undefined);
+        },
+      }),
+    });
+    const readPayload = async (node: string, request: PayloadRequest) =>
+      (await payload.requestAll(request, { among: ({ name }) => name === node })).responses[0]?.value[0];
+    return { hub, readPayload, close: everyTick(TICK_MS, () => hub.tick()).close };
   },
-  routes: async ({ hub }, context) => (await import('./routes.js')).traceRoutes(hub, context),
+  routes: async ({ hub, readPayload }, context) =>
+    (await import('./routes.js')).traceRoutes(hub, readPayload, context),
 });

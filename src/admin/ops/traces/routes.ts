@@ -8,6 +8,7 @@ import {
   type Traces,
 } from '../../../common/contract/trace.js';
 import { sparkplugViewSchema, traceEventSchema } from '../../../common/contract/trace-event.js';
+import { DEFAULT_TENANT } from '../../../common/plugin/plugin.js';
 import { parseTopicOrCertificate } from '../../../common/sparkplug/topics.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../../common/topic/topic.js';
 import type { FeatureContext } from '../../control/control.js';
@@ -16,9 +17,14 @@ import { ok, refusal } from '../../control/response.js';
 import { route, scopeOf } from '../../control/route.js';
 import { clusterClients } from '../clients/cluster-clients.js';
 import { clientsFeature } from '../clients/feature.js';
+import { TopicRights } from '../clients/topic-rights.js';
 import { recordsFeature } from '../records/feature.js';
 import { VIEWING } from '../route-kinds.js';
 import type { SparkplugTraceOptions } from './sparkplug-trace.js';
+import type { PayloadPart, PayloadRequest } from './thread-messages.js';
+
+const NOT_KEPT =
+  'its node does not answer, or no longer keeps this payload: choose a newer message, or follow a narrower filter';
 
 function filterError(text: string): string | undefined {
   const filter = parseFilter(text, PROTOCOL_TOPIC_LIMITS);
@@ -39,10 +45,16 @@ const query = z.object({
     .default('all')
     .describe('`published` shows only the messages that enter the broker.'),
   decode: z.enum(['sparkplug']).optional().describe('`sparkplug` adds the metrics of Sparkplug B messages.'),
+  keep: z
+    .enum(['payloads'])
+    .optional()
+    .describe('`payloads` lets the nodes keep longer payloads for a while.'),
   seconds: z.coerce.number().int().min(1).max(TRACE_SECONDS_MAX).default(TRACE_SECONDS_DEFAULT),
 });
 
-export function traceRoutes(traces: Traces, context: FeatureContext) {
+type PayloadReader = (node: string, request: PayloadRequest) => Promise<PayloadPart | undefined>;
+
+export function traceRoutes(traces: Traces, readPayload: PayloadReader, context: FeatureContext) {
   return [
     route({
       ...VIEWING,
@@ -52,7 +64,7 @@ export function traceRoutes(traces: Traces, context: FeatureContext) {
       query,
       response: traceEventSchema,
       isStream: true,
-      handle: async ({ query: { seconds, decode, ...conditions }, tenant, caller, signal }) => {
+      handle: async ({ query: { seconds, decode, keep, ...conditions }, tenant, caller, signal }) => {
         const filter = { ...conditions, tenant, seesAllTenants: caller!.tenant === undefined };
         const decoder =
           decode &&
@@ -60,7 +72,7 @@ export function traceRoutes(traces: Traces, context: FeatureContext) {
             optionsOf(context, filter.seesAllTenants),
           );
         const events = traces.open(
-          { ...filter, ...(decoder && { isSparkplug: true }) },
+          { ...filter, ...(decoder && { isSparkplug: true }), ...(keep && { keepsPayloads: true }) },
           seconds,
           signal,
           decoder?.admit,
@@ -69,6 +81,7 @@ export function traceRoutes(traces: Traces, context: FeatureContext) {
         return { status: 200, items: withDates(decoder?.decode(events, signal) ?? events, context) };
       },
     }),
+    payloadRoute(readPayload, context),
     route({
       ...VIEWING,
       path: '/api/v1/retained/sparkplug',
@@ -89,6 +102,27 @@ export function traceRoutes(traces: Traces, context: FeatureContext) {
       },
     }),
   ];
+}
+
+function payloadRoute(readPayload: PayloadReader, { use }: FeatureContext) {
+  return route({
+    ...VIEWING,
+    path: '/api/v1/trace/payload',
+    summary: "Read a part of the whole payload of a trace's event, as long as its node keeps that",
+    query: z.object({
+      id: z.string().describe('The `payloadId` of the event.'),
+      node: z.string(),
+      topic: z.string(),
+      offset: z.coerce.number().int().min(0).default(0),
+    }),
+    response: z.object({ payloadBase64: z.string().describe('Up to 512 KiB from the offset on.') }),
+    async handle({ query: { node, ...wanted }, ...request }) {
+      const scope = scopeOf(request);
+      new TopicRights(use(recordsFeature).records, scope).readable(wanted);
+      const part = await readPayload(node, { ...wanted, tenant: scope.tenant ?? DEFAULT_TENANT });
+      return part === undefined ? refusal(404, NOT_KEPT) : ok(part);
+    },
+  });
 }
 
 async function* withDates(

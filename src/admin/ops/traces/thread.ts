@@ -1,8 +1,10 @@
 import { ShardMonitor } from '../../../broker/mqtt/monitor/shard-monitor.js';
+import { PRESSURE } from '../../../common/base/memory-pressure.js';
 import type { ThreadFeature } from '../../control/worker.js';
 import { followTopics } from '../events/sent-messages.js';
 import { CLIENT_EVENTS, STORE_REPORT } from '../events/thread-messages.js';
-import { RUNNING_TRACES, TRACE_BATCH } from './thread-messages.js';
+import { KeptPayloads } from './kept-payloads.js';
+import { KEPT_PAYLOAD, RUNNING_TRACES, TRACE_BATCH } from './thread-messages.js';
 
 /** Serves traces and events with one `ShardMonitor`, so that the path of a message tests a single field for both. */
 export const tracesInThread: ThreadFeature = context => {
@@ -12,6 +14,10 @@ export const tracesInThread: ThreadFeature = context => {
     settings: config.events,
     post: events => main.report(CLIENT_EVENTS, events),
   });
+  const payloads = new KeptPayloads();
+  monitor.tracer.keepPayload = (...message) =>
+    shard.io.pressure.memoryPressure < PRESSURE.NO_BUFFERING ? payloads.keep(...message) : undefined;
+  main.on(KEPT_PAYLOAD, request => payloads.read(request));
   main.on(RUNNING_TRACES, traces => monitor.setTraces(traces));
   main.on(CLIENT_EVENTS, events => {
     shard.turns.beginTurn();

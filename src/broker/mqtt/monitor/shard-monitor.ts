@@ -50,8 +50,8 @@ const STRANGER: Client = { tenant: undefined, clientId: undefined };
  */
 export class ShardMonitor implements DropMonitor {
   readonly events: ClientEvents | null;
+  readonly tracer: Tracer;
   private readonly thread: MonitoredThread;
-  private readonly tracer: Tracer;
   private readonly parts = new BatchParts();
   hasTraces = false;
 

@@ -1,5 +1,5 @@
 import { DROP_TEXTS, type DropReason } from '../../../common/contract/drops.js';
-import type { ThreadTrace, TraceBatch } from '../../../common/contract/trace.js';
+import { TEXT_LENGTH_MAX, type ThreadTrace, type TraceBatch } from '../../../common/contract/trace.js';
 import { CONNECT, type ConnectPacket, type ControlPacket } from '../../codec/codec.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import type { Connection } from '../connection/connection.js';
@@ -19,6 +19,8 @@ export type MessageBytes = Pick<Publication, 'qos' | 'buffer' | 'payloadStart' |
 
 /** Runs the traces of one mqtt thread. It builds an event only if a trace selects it and has a token for it. */
 export class Tracer {
+  /** Keeps a copy of a payload that its event cuts off. Returns its id, or undefined if there is no room. */
+  keepPayload: ((tenant: string, topic: string, payload: Buffer) => string | undefined) | undefined;
   private readonly turns: Turns;
   private readonly report: (batch: TraceBatch) => void;
   private readonly parts = new BatchParts();
@@ -70,7 +72,7 @@ export class Tracer {
       const properties = view.forwardedBuffer.subarray(view.forwardedStart, view.forwardedEnd);
       const detail = publishText(view.packetId, view.dup, view.messageExpirySeconds, properties);
       const fields = messageFields('in', topic.topicBytes, view, detail);
-      this.add(trace, identity, socket, withPayload(trace, fields, view, this.turns.clusterMs()));
+      this.addEntering(trace, identity, socket, fields, view);
       isTraced = true;
     }
     return isTraced;
@@ -83,8 +85,25 @@ export class Tracer {
     for (const trace of this.traces) {
       if (!trace.selects(client, undefined, topicBytes) || !trace.takeFor(topicBytes.toString())) continue;
       const fields = messageFields('in', topicBytes, message, detail);
-      this.add(trace, client, undefined, withPayload(trace, fields, message, this.turns.clusterMs()));
+      this.addEntering(trace, client, undefined, fields, message);
     }
+  }
+
+  private addEntering(
+    trace: Trace,
+    client: Client,
+    socket: TracedSocket | undefined,
+    fields: EventFields,
+    message: MessageBytes,
+  ): void {
+    const { buffer, payloadStart, payloadEnd } = message;
+    const topic = fields.topic!.slice(0, TEXT_LENGTH_MAX);
+    const payloadId =
+      trace.spec.keepsPayloads && payloadEnd - payloadStart > PAYLOAD_BYTES_MAX
+        ? this.keepPayload?.(client.tenant!, topic, buffer.subarray(payloadStart, payloadEnd))
+        : undefined;
+    const named = payloadId === undefined ? fields : { ...fields, payloadId };
+    this.add(trace, client, socket, withPayload(trace, named, message, this.turns.clusterMs()));
   }
 
   /** Returns whether the topic may be one of births, which must not hide in a batch. */

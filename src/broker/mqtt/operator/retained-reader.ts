@@ -15,6 +15,8 @@ import { OP } from '../../../common/contract/contract.js';
 import { Message, readMessage } from '../../../common/contract/message.js';
 import {
   cursorAt,
+  FOUND_WILL,
+  LOOKUP,
   readPageCount,
   readPageEnd,
   writeClearUnlessLater,
@@ -42,7 +44,10 @@ function lookUp(shard: Shard, scan: RetainedScan): Promise<Slice<MessageView> | 
     body.u32(); // the number of filters, which is 1
     body.u8(); // the filter's status, which is OK like that of the whole reply
     const message = new Message();
-    const view = () => viewOf(readMessage(body, message), payloadBytesMax, nowMs);
+    const view = (): MessageView => {
+      const isWill = (body.bytes[body.position]! & FOUND_WILL) !== 0;
+      return { ...viewOf(readMessage(body, message), payloadBytesMax, nowMs), ...(isWill && { isWill }) };
+    };
     const items = Array.from({ length: readPageCount(body) }, view);
     return { items, next: readPageEnd(body)?.toString() };
   };
@@ -50,7 +55,10 @@ function lookUp(shard: Shard, scan: RetainedScan): Promise<Slice<MessageView> | 
     shard,
     shard.router.retainStoreOf(tenant),
     OP.RETAIN_LOOKUP,
-    frame => writeLookup(frame, request, [filter]),
+    frame => {
+      writeLookup(frame, request, [filter]);
+      frame.u8(LOOKUP.MARKED_WILLS);
+    },
     read,
   );
 }

@@ -194,7 +194,7 @@ export function retainedText({ items }: Page<MessageView>): string {
     String(message.qos),
     ago(message.publishedAtMs),
     String(message.payloadBytes),
-    previewOf(message),
+    `${message.isWill ? '(last will) ' : ''}${previewOf(message)}`,
   ]);
   return alignedTable([['TOPIC', 'QOS', 'AGE', 'BYTES', 'PAYLOAD'], ...rows], new Set([2, 3]), NAME_MAX);
 }

@@ -79,6 +79,7 @@ export function issue(
   purpose: Buffer,
   issuer?: Issued,
   privateKey = generateKeyPairSync('ec', { namedCurve: 'prime256v1' }).privateKey,
+  expiresAtMs = Date.now() + 2 * DAY_MS,
 ): Issued {
   const publicKey = createPublicKey(privateKey);
   const signed = sequence(
@@ -86,7 +87,7 @@ export function issue(
     der(0x02, hex((0x1000_0000 + ++lastSerial).toString(16))),
     ECDSA_WITH_SHA256,
     commonName(issuer?.name ?? name),
-    sequence(time(Date.now() - DAY_MS), time(Date.now() + 2 * DAY_MS)),
+    sequence(time(Date.now() - DAY_MS), time(expiresAtMs)),
     commonName(name),
     publicKey.export({ type: 'spki', format: 'der' }),
     der(0xa3, sequence(purpose)),
@@ -106,6 +107,10 @@ function signedPem(label: string, signed: Buffer, key: KeyObject): string {
 
 /** Returns an authority's revocation list as PEM. */
 export function revoke(issuer: Issued, ...revoked: Identity[]): string {
+  return revokeUntil(Date.now() + DAY_MS, issuer, ...revoked);
+}
+
+export function revokeUntil(expiresAtMs: number, issuer: Issued, ...revoked: Identity[]): string {
   const since = time(Date.now() - DAY_MS);
   const entries = revoked.map(({ cert }) =>
     sequence(der(0x02, hex(new X509Certificate(cert).serialNumber)), since),
@@ -118,7 +123,7 @@ export function revoke(issuer: Issued, ...revoked: Identity[]): string {
     ECDSA_WITH_SHA256,
     commonName(issuer.name),
     since,
-    time(Date.now() + DAY_MS),
+    time(expiresAtMs),
     ...list,
     der(0xa0, sequence(authorityKeyId)),
   );

@@ -33,6 +33,8 @@ export interface WireOptions extends WebWireOptions {
   /** Client certificate and key, PEM. */
   readonly cert?: string;
   readonly key?: string;
+  /** Further settings of TLS, such as its versions. */
+  readonly tls?: tls.ConnectionOptions;
   /** Bytes that precede everything else on the socket, even the TLS handshake (a PROXY protocol header). */
   readonly preamble?: Uint8Array;
   /** Nothing is read from the socket until `resume` is called. */
@@ -105,7 +107,7 @@ function secure(raw: net.Socket, target: Target, options: WireOptions): Promise<
     if (target.ca !== undefined) settings.ca = target.ca;
     if (options.cert !== undefined) settings.cert = options.cert;
     if (options.key !== undefined) settings.key = options.key;
-    const socket = tls.connect(settings);
+    const socket = tls.connect({ ...settings, ...options.tls });
     socket.once('error', reject);
     socket.once('secureConnect', () => {
       socket.off('error', reject);

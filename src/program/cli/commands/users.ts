@@ -45,7 +45,8 @@ filter may have +, #, \${clientid} and \${username}; *, %c and %u are literal.
 
 The first rule that matches decides: those of the client id, then those of the user, then those for all. Rules apply
 at once. From its first allow rule on, a tenant denies every topic that no rule allows, also after its rules are deleted.
-"acl unmatched allow" ends that until "acl unmatched deny", whatever rules you add meanwhile.
+"acl unmatched allow" ends that until "acl unmatched deny", whatever rules you add meanwhile. While all tenants deny
+those topics, only its rule 'allow all #' opens a single tenant.
 A deny for all tenants is final, and an allow for all tenants applies where the tenant's own rules do not match.`;
 
 type Options = NodeRequestOptions & {

@@ -112,6 +112,26 @@ export class Threads {
     });
   }
 
+  /** Asks all mqtt threads, and returns their responses in order. Rejects if any request does. */
+  requestAll<Value, Response>(
+    name: ThreadMessage<Value, Response>,
+    value: NoInfer<Value>,
+    timeoutMs?: number,
+  ): Promise<Response[]> {
+    return Promise.all(this.mqtt.map(thread => this.request(thread, name, value, timeoutMs)));
+  }
+
+  /** Like `requestAll`, but a thread that gives no response has undefined in its place. */
+  requestEach<Value, Response>(
+    name: ThreadMessage<Value, Response>,
+    value: NoInfer<Value>,
+    timeoutMs?: number,
+  ): Promise<(Response | undefined)[]> {
+    return Promise.all(
+      this.mqtt.map(thread => this.request(thread, name, value, timeoutMs).catch(() => undefined)),
+    );
+  }
+
   /**
    * Like `request`, for questions that come by the thousand. Those of one turn travel in one message, because that costs more
    * than a cheap answer. Each has its own response and time-out, and all questions keep their order.

@@ -46,8 +46,7 @@ class Ledger<Source> {
 
   take(source: Source, { rows, isFirst }: UsageReport): void {
     if (isFirst) this.drop(source);
-    const known = this.sources.get(source) ?? new Map<string, Statistics>();
-    this.sources.set(source, known);
+    const known = this.sources.getOrInsertComputed(source, () => new Map());
     for (const [tenant, statistics] of rows) {
       this.add(tenant, addStatistics(statistics, known.get(tenant) ?? NO_STATISTICS, -1), 1);
       put(known, tenant, statistics);

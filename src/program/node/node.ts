@@ -115,8 +115,6 @@ export interface RunningNode {
     /** A command or URL with which a user can try the listener. */
     readonly hint: string;
   })[];
-  /** Port of the metrics server; 0 when it is off. */
-  readonly metricsPort: number;
   /** Undefined when the administration port is off. */
   readonly admin: AdminListener | undefined;
   /** The address at which other hosts reach this one, or undefined on a standalone node. */
@@ -340,7 +338,7 @@ class Node {
     this.startSampling();
     await control.open(this.time);
     const { cluster } = control;
-    const metrics = config.metrics.enabled ? scope.own(await this.openMetrics()) : undefined;
+    if (config.metrics.enabled) scope.own(await this.openMetrics());
     this.launcher.open('mqtt', this.plan.mqtt, 1);
     this.launcher.open('match', this.plan.match, 1 + this.plan.mqtt);
     this.launcher.open('apply', this.applyThreads, 1 + this.plan.mqtt + this.plan.match);
@@ -372,7 +370,7 @@ class Node {
     await this.launcher.unlessDead(this.finishStop(previous));
     for (const thread of this.launcher.threadsOf('mqtt')) await this.listeners.listen(thread);
     this.ready = true;
-    return this.running(metrics, admin);
+    return this.running(admin);
   }
 
   private async finishStop(previous: StopRecord | undefined): Promise<void> {
@@ -382,7 +380,7 @@ class Node {
     await finishPreviousStop(previous, { control, env, file, isStopping: () => this.stopping !== undefined });
   }
 
-  private running(metrics: HttpListener | undefined, admin: AdminListener | undefined): RunningNode {
+  private running(admin: AdminListener | undefined): RunningNode {
     const config = withStoredChains(this.config, this.control.features.context.use(recordsFeature).records);
     return {
       listeners: this.listeners.all.map(({ name, kind, host, port }) => ({
@@ -392,7 +390,6 @@ class Node {
         port,
         hint: listenerHint(config, name, host, port),
       })),
-      metricsPort: metrics?.port ?? 0,
       admin,
       clusterAddress: this.control.cluster?.address,
       failed: this.launcher.supervisor.failed.then(async error => {

@@ -219,18 +219,9 @@ interface InputProps extends TextProps {
   readonly type?: 'password' | undefined;
   readonly autocomplete?: 'new-password' | 'off';
   readonly class?: string;
-  readonly onInput?: (text: string) => void;
 }
 
-export function Input({
-  value,
-  type,
-  placeholder,
-  required,
-  autocomplete,
-  onInput,
-  ...field
-}: InputProps): VNode {
+export function Input({ value, type, placeholder, required, autocomplete, ...field }: InputProps): VNode {
   return (
     <Labelled class="grow" blanks={type === 'password' ? 'ask' : 'trim'} {...field}>
       {control => (
@@ -242,7 +233,6 @@ export function Input({
           placeholder={placeholder}
           required={required}
           autocomplete={autocomplete}
-          onInput={event => onInput?.(event.currentTarget.value)}
           spellcheck={false}
           autocapitalize="off"
         />
@@ -317,8 +307,8 @@ export function TextArea({
   );
 }
 
-export function QosSelect({ value = '1' }: { readonly value?: string | undefined }): VNode {
-  return <Select label="QoS" name="qos" value={value} options={{ 0: '0', 1: '1', 2: '2' }} />;
+export function QosSelect(): VNode {
+  return <Select label="QoS" name="qos" value="1" options={{ 0: '0', 1: '1', 2: '2' }} />;
 }
 
 export function Checkbox({

@@ -31,9 +31,7 @@ function serveLockOuts({ nodes, threads, config }: FeatureContext, records: Reco
         for (const [name, auth] of authSettingsOf(withStoredChains(config, records)).byListener)
           if (auth.rights.some(({ kind }) => kind === 'rules')) roles.set(name, 'source');
           else if (auth.rightsSection === 'auth') roles.set(name, 'denials');
-        return Promise.all(
-          threads.mqtt.map(one => threads.request(one, FIND_LOCK_OUTS, { ...trial, roles }, DEADLINE_MS)),
-        );
+        return threads.requestAll(FIND_LOCK_OUTS, { ...trial, roles }, DEADLINE_MS);
       },
     }),
   }).tryRules;

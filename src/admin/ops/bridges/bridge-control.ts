@@ -115,10 +115,8 @@ export class BridgeControl implements Hooks {
         response: z.array(objectOf<Skipped>()),
         deadlineMs: SKIP_MS_MAX + 1_000,
         isOnce: true,
-        async handle({ name }) {
-          const all = threads.mqtt.map(thread => threads.request(thread, SKIP_MESSAGE, name, SKIP_MS_MAX));
-          return (await Promise.all(all)).flatMap(one => one ?? []);
-        },
+        handle: async ({ name }) =>
+          (await threads.requestAll(SKIP_MESSAGE, name, SKIP_MS_MAX)).flatMap(one => one ?? []),
       }),
     });
     if (config.admin.definitions)

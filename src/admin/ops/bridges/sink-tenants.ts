@@ -183,11 +183,9 @@ export class SinkTenants {
     name: ThreadMessage<Value, Item[]>,
     value: Value,
   ): Promise<Item[]> {
-    const { threads } = this.context;
-    const lists = threads.mqtt.map(thread =>
-      threads.request(thread, name, value, THREAD_TIMEOUT_MS).catch(() => []),
+    return (await this.context.threads.requestEach(name, value, THREAD_TIMEOUT_MS)).flatMap(
+      list => list ?? [],
     );
-    return (await Promise.all(lists)).flat();
   }
 }
 

@@ -56,8 +56,8 @@ export async function readNodeState(
   const { records, journal, unknownChains } = use(recordsFeature);
   const digest = digestOf(records);
   const [statuses] = await Promise.all([
-    Promise.all(threads.mqtt.map(thread => threads.request(thread, CHAIN_STATUS, undefined, timeoutMs))),
-    Promise.all(threads.mqtt.map(thread => threads.request(thread, AWAIT_BRIDGES, undefined, timeoutMs))),
+    threads.requestAll(CHAIN_STATUS, undefined, timeoutMs),
+    threads.requestAll(AWAIT_BRIDGES, undefined, timeoutMs),
     journal?.flushed(),
   ]);
   const listeners = config.services.mqtt.enabled ? listenersOf(config) : [];

@@ -19,7 +19,7 @@ import { readRecords, writeByteString } from '../../../common/clients/device-rec
 import { deletion } from './deletions.js';
 import { savedDowntime } from './downtime.js';
 import { restoreOpen } from './open-connections.js';
-import { batchesOf, type ReportedDevices, reportedChanges } from './reported.js';
+import { batchesOfChanges, type ReportedDevices, reportedChanges } from './reported.js';
 import { type DeviceTable, positionAfter } from './table.js';
 
 const FILE = 'devices.bin';
@@ -91,7 +91,7 @@ export class DeviceFile {
       const file = new ByteWriter().u8(NODE.RUNNING);
       const block = new ByteWriter();
       const append = async (bytes: Buffer) => file.blob(await promisify(gzip)(bytes, { level: 1 }));
-      const reportedBatches = batchesOf([...reported.sinceMs]);
+      const reportedBatches = batchesOfChanges([...reported.sinceMs]);
       await append(Buffer.from(JSON.stringify({ ...head, reportedVersion: reported.version })));
       for (let records = table.read('', '', BLOCK_RECORDS); records.length > 0; block.reset()) {
         for (const record of records) writeByteString(block.u32(record.length), record);

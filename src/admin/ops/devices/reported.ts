@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import type { Data } from '../../../common/base/data.js';
+import { batchesOf } from '../batches.js';
 
 /** Each change has the key of a device, and the time since which it is silent, or null if it is no longer overdue. */
 export const reportedChanges = z.array(z.tuple([z.string(), z.number().nullable()]).readonly()).readonly();
@@ -9,18 +10,10 @@ const OVERHEAD_BYTES = 64;
 const BATCH_BYTES = 128 * 1024;
 
 /** Splits changes into batches that each fit into a request. There is at least one. */
-export function batchesOf(changes: ReportedChanges): ReportedChanges[] {
-  const batches: ReportedChanges[number][][] = [[]];
-  let bytes = 0;
-  for (const change of changes) {
-    if (bytes >= BATCH_BYTES) {
-      batches.push([]);
-      bytes = 0;
-    }
-    batches.at(-1)!.push(change);
-    bytes += change[0].length + OVERHEAD_BYTES;
-  }
-  return batches;
+export function batchesOfChanges(changes: ReportedChanges): ReportedChanges[] {
+  return changes.length === 0
+    ? [[]]
+    : [...batchesOf(changes, ([key]) => key.length + OVERHEAD_BYTES, BATCH_BYTES)];
 }
 
 /** A node's copy of the devices that were reported as overdue, and have not returned (ops/overdue/watch.ts). */

@@ -37,9 +37,7 @@ export type DeviceService = ReturnType<typeof serveDevices>;
 
 export function serveDevices(nodes: Nodes, threads: Threads, records: NodeRecords) {
   const ofAllThreads = <Value, Response>(name: ThreadMessage<Value, Response>, value: Value) =>
-    Promise.all(threads.mqtt.map(one => threads.request(one, name, value, THREAD_TIMEOUT_MS))).catch(
-      () => undefined,
-    );
+    threads.requestAll(name, value, THREAD_TIMEOUT_MS).catch(() => undefined);
   return nodes.serve('devices', {
     state: nodeRequest<object, NodeState>({
       request: NOTHING,

@@ -13,7 +13,7 @@ import { z } from 'zod';
 import type { Data } from '../../../common/base/data.js';
 import { NOTHING, type Nodes, nodeRequest, type Responses } from '../../control/nodes.js';
 import type { Devices } from '../devices/feature.js';
-import { batchesOf, type ReportedChanges, reportedChanges } from '../devices/reported.js';
+import { batchesOfChanges, type ReportedChanges, reportedChanges } from '../devices/reported.js';
 import type { Check, EventOutput } from './check.js';
 
 /** The devices are checked this often within the shortest period, but at least once in `INTERVAL_MS_MAX`. */
@@ -133,7 +133,7 @@ export class Watch {
 
   /** A copy has the version 0 until its last batch, so that it is replaced whole after a failure. */
   private async copy(host: number, clears: boolean, all: ReportedChanges, version: number): Promise<void> {
-    const batches = batchesOf(all);
+    const batches = batchesOfChanges(all);
     for (const [at, changes] of batches.entries()) {
       const request = {
         clears: clears && at === 0,

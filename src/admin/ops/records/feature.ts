@@ -63,8 +63,7 @@ async function replicate(records: Records, context: FeatureContext) {
   const endClients = (listeners: readonly string[]): void => {
     for (const store of threads.stores) threads.send(store, MESSAGES_MAY_WAIT, false);
     // A request fails only if its thread is down, and that thread has no clients.
-    const requests = threads.mqtt.map(thread => threads.request(thread, END_UNCHECKED_CLIENTS, listeners));
-    const ended = Promise.allSettled(requests).then(() => {
+    const ended = threads.requestEach(END_UNCHECKED_CLIENTS, listeners).then(() => {
       if (ending !== ended) return;
       ending = undefined;
       for (const store of threads.stores) threads.send(store, MESSAGES_MAY_WAIT, true);

@@ -17,11 +17,7 @@ export const refusalsFeature = feature({
   start({ nodes, threads, time }) {
     const handle = async (filter: RefusalFilter) => {
       const request = { filter, node: nodes.self.name };
-      const lists = await Promise.all(
-        threads.mqtt.map(thread =>
-          threads.request(thread, RECENT_REFUSALS, request, THREAD_TIMEOUT_MS).catch(() => undefined),
-        ),
-      );
+      const lists = await threads.requestEach(RECENT_REFUSALS, request, THREAD_TIMEOUT_MS);
       return {
         groups: mergeRefusals(lists.flatMap(list => list ?? [])),
         isWhole: !lists.includes(undefined),

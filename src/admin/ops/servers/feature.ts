@@ -80,11 +80,7 @@ export class Servers implements Hooks {
 
   private async checkSources(): Promise<void> {
     const { threads } = this.context;
-    const reports = await Promise.all(
-      threads.mqtt.map(thread =>
-        threads.request(thread, SOURCE_OUTCOMES, undefined, THREAD_TIMEOUT_MS).catch(() => undefined),
-      ),
-    );
+    const reports = await threads.requestEach(SOURCE_OUTCOMES, undefined, THREAD_TIMEOUT_MS);
     const prober = threads.mqtt[reports.findIndex(Boolean)];
     if (prober === undefined) return;
     const all = reports.flatMap(report => report ?? []);

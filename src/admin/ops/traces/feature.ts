@@ -49,12 +49,8 @@ export const tracesFeature = feature({
         request: objectOf<PayloadRequest>(),
         response: z.array(objectOf<PayloadPart>()),
         deadlineMs: 2 * THREAD_TIMEOUT_MS,
-        async handle(request) {
-          const parts = threads.mqtt.map(thread =>
-            threads.request(thread, KEPT_PAYLOAD, request, THREAD_TIMEOUT_MS).catch(() => undefined),
-          );
-          return (await Promise.all(parts)).filter(part => part !== undefined);
-        },
+        handle: async request =>
+          (await threads.requestEach(KEPT_PAYLOAD, request, THREAD_TIMEOUT_MS)).flatMap(part => part ?? []),
       }),
     });
     const readPayload = async (node: string, request: PayloadRequest) =>

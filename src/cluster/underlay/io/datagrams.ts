@@ -1,4 +1,5 @@
 import { createSocket, type Socket } from 'node:dgram';
+import { once } from 'node:events';
 import { isIP } from 'node:net';
 import { plainAddress } from '../../../common/base/ip.js';
 import type { Address } from '../message.js';
@@ -47,23 +48,17 @@ export class Datagrams {
   }
 
   /** Rejects with the system's error. */
-  bind(ip: string, port: number): Promise<void> {
+  async bind(ip: string, port: number): Promise<void> {
     const { socket } = this;
-    return new Promise((resolve, reject) => {
-      socket.once('error', reject);
-      socket.bind({ address: ip, port, exclusive: true }, () => {
-        socket.off('error', reject);
-        socket.on('error', () => {
-          this.errors++;
-        });
-        try {
-          socket.setRecvBufferSize(RECEIVE_BUFFER_BYTES);
-        } catch {
-          // The kernel's default will do.
-        }
-        resolve();
-      });
-    });
+    const listening = once(socket, 'listening');
+    socket.bind({ address: ip, port, exclusive: true });
+    await listening;
+    socket.on('error', () => this.errors++);
+    try {
+      socket.setRecvBufferSize(RECEIVE_BUFFER_BYTES);
+    } catch {
+      // The kernel's default will do.
+    }
   }
 
   send(to: Address, bytes: Uint8Array): void {
@@ -76,12 +71,10 @@ export class Datagrams {
     });
   }
 
-  close(): Promise<void> {
-    if (this.isClosed) return Promise.resolve();
+  async close(): Promise<void> {
+    if (this.isClosed) return;
     this.isClosed = true;
-    return new Promise(resolve => {
-      this.socket.close(() => resolve());
-    });
+    await this.socket[Symbol.asyncDispose]();
   }
 
   private sendTo(to: Address, ip: string, port: number, bytes: Uint8Array): void {

@@ -40,7 +40,6 @@ export interface SocketSink extends TransportSink {
 
 /** Counters since the start, and gauges, whose names end in `Now`. */
 export interface SocketStats {
-  readonly tooLarge: number;
   readonly datagramErrors: number;
   readonly streamPacketsLost: number;
   readonly namesFailed: number;
@@ -108,7 +107,6 @@ export class SocketTransport implements Transport {
   private readonly sink: SocketSink;
   private sweeper: NodeJS.Timeout | undefined;
   private isClosed = false;
-  private tooLarge = 0;
 
   constructor(
     ip: string,
@@ -142,7 +140,6 @@ export class SocketTransport implements Transport {
   send(to: Address, path: Path, bytes: Uint8Array): void {
     if (this.isClosed) return;
     if (bytes.length > (path === 'datagram' ? DATAGRAM_BYTES_MAX : STREAM_PACKET_BYTES_MAX)) {
-      this.tooLarge++;
       process.nextTick(() => {
         if (!this.isClosed) this.sink.unreachable(to, path);
       });
@@ -176,7 +173,6 @@ export class SocketTransport implements Transport {
   stats(): SocketStats {
     const { counters } = this.server;
     return {
-      tooLarge: this.tooLarge,
       datagramErrors: this.datagrams.errors,
       streamPacketsLost: this.pool.lost,
       namesFailed: this.names.failures,

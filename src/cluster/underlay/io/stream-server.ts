@@ -114,10 +114,7 @@ export class StreamServer {
 
   close(): Promise<void> {
     for (const { socket } of this.inbound.values()) socket.destroy();
-    return new Promise(resolve => {
-      if (!this.server.listening) return resolve();
-      this.server.close(() => resolve());
-    });
+    return this.server[Symbol.asyncDispose]();
   }
 
   private accept(socket: Socket, isReady: boolean): void {

@@ -337,6 +337,21 @@ describe('listeners and limits', () => {
     expect(await retain('second')).toBeLessThan(0x80);
   });
 
+  const asText = { properties: { payloadFormatIndicator: true } };
+  type Publish = [topic: string, payload: string | Buffer, options?: object];
+
+  it.each<[string, Publish, Publish]>([
+    ['Publish to $delayed/SECONDS/TOPIC', ['$delayed/soon/a', 'x'], ['$delayed/1/a', 'x']],
+    ['send UTF-8', ['a', Buffer.of(0xff), asText], ['a', 'ÿ', asText]],
+    ['leave out the Payload Format Indicator', ['a', Buffer.of(0xff), asText], ['a', Buffer.of(0xff)]],
+  ])('a message is taken after "%s"', async (words, wrong, right) => {
+    const publish = async (...[topic, payload, options]: Publish) =>
+      (await logIn()).publish(topic, payload, { qos: 1, ...options });
+    await configure({});
+    expect(await remedyOf(() => publish(...wrong))).toContain(words);
+    expect(await publish(...right)).toBeLessThan(0x80);
+  });
+
   it('a higher limit of memory admits a client beside a backlog', async () => {
     // The budget of the queues is larger than the node, so that a backlog can fill the memory.
     const withMemory = (memoryBytesMax: number) => ({

@@ -1347,6 +1347,11 @@ world.step('a full queue keeps the time of its first drop, and tells it to its c
   gateway.call(OP.INBOX_UNSUBSCRIBE, writer => writeRepair(writer, of('viewer'), REPAIR.RUNNING));
 });
 
+world.step('a full queue keeps the topic of a dropped deletion, and tells it to its connection', () => {
+  insert(message('meter', '', { retain: true }));
+  gateway.call(OP.INBOX_UNSUBSCRIBE, writer => writeRepair(writer, of('viewer'), REPAIR.RUNNING));
+});
+
 world.step(
   'the journal refers to the messages of a large entry',
   () => {

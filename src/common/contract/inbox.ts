@@ -62,7 +62,7 @@
  * INBOX_UNSUBSCRIBE
  *   request: u53 attachment, u32 n, n × text filter (as subscribed, with $share/…), [Cursors (subscription.ts),
  *            [u8 REPAIR (queue-repair.ts)]]
- *   reply:   u8 STATUS, [Cursors]
+ *   reply:   u8 STATUS, [Cursors, [StoredDebt (queue-repair.ts)]]
  * - A cursor is stored with its subscription, if that awaits retained messages. An empty one asks for the stored cursor.
  *
  * INBOX_INSERT

@@ -105,6 +105,10 @@ export function hasRetainFlag(entry: Uint8Array): boolean {
   return (entry[FLAGS_AT]! & FLAG.RETAIN) !== 0;
 }
 
+export function qosOfEntry(entry: Uint8Array): number {
+  return entry[0]!;
+}
+
 export function isQos0Entry(entry: Uint8Array): boolean {
   return entry[0] === 0;
 }

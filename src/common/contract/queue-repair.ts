@@ -1,4 +1,5 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
+import { hashBytes, hashKeys } from '../topic/hash.js';
 import { readCursors } from './subscription.js';
 
 /**
@@ -7,7 +8,7 @@ import { readCursors } from './subscription.js';
  * drop in between, or a new connection, sets DUE again.
  *
  * From storage format 17 on, the session keeps the time of the oldest dropped message until the state is NONE again. Only what
- * has been retained since then is repeated.
+ * has been retained since then is repeated. It also keeps a `Missed` for each topic for which that time does not suffice.
  *
  * Only the connection that has queued a message of a lookup can tell whether a live one has outdated it. A connection that
  * begins with DUE therefore skips the unsent ones in its queue that its own repair replaces.
@@ -25,10 +26,62 @@ export function readRepair(reader: ByteReader): Repair | undefined {
   return reader.remaining > 0 ? (reader.u8() as Repair) : undefined;
 }
 
-/** Reads the reply to such a report: no cursors, and [u53 the time of the oldest dropped message]. An unknown time is 0. */
-export function readRepairSince(reply: ByteReader): number {
+/**
+ * The last message with RETAIN that a queue has dropped on a topic. A lookup by time cannot find a deletion, and cannot tell
+ * whether a message of QoS 2 was sent, or whether a message is older than a subscription with Retain Handling 2.
+ */
+export interface Missed {
+  readonly publishedAtMs: number;
+  /** The sequence number of a displaced message, which may have been pushed before. It is 0 for a refused one. */
+  readonly seq: number;
+  /** The result of `hashOfMissed` for its payload. */
+  readonly hash: number;
+  readonly isDeletion: boolean;
+}
+
+const PAYLOAD_KEYS = hashKeys(0);
+
+export function hashOfMissed(bytes: Uint8Array, start: number, end: number): number {
+  return hashBytes(PAYLOAD_KEYS, bytes, start, end) >>> 0;
+}
+
+export function writeMissed(writer: ByteWriter, missed: Missed): ByteWriter {
+  return writer.u53(missed.publishedAtMs).u53(missed.seq).u32(missed.hash).u8(Number(missed.isDeletion));
+}
+
+export function readMissed(reader: ByteReader): Missed {
+  return {
+    publishedAtMs: reader.u53(),
+    seq: reader.u53(),
+    hash: reader.u32(),
+    isDeletion: reader.u8() === 1,
+  };
+}
+
+/** What a stored queue owes its session. */
+export interface StoredDebt {
+  /** The time of the oldest dropped message, or 0 if it is unknown. */
+  readonly sinceMs: number;
+  /** True if there was no room for some `Missed`. */
+  readonly isIncomplete: boolean;
+  readonly missed: ReadonlyMap<string, Missed>;
+}
+
+/** Writes the rest of the reply to RUNNING: [u53 sinceMs, [u8 isIncomplete, and to the end: text topic, Missed]]. */
+export function writeStoredDebt(writer: ByteWriter, { sinceMs, isIncomplete, missed }: StoredDebt): void {
+  if (sinceMs > 0) writer.u53(sinceMs);
+  if (isIncomplete || missed.size > 0) writer.u8(Number(isIncomplete));
+  for (const [topic, one] of missed) writeMissed(writer.text(topic), one);
+}
+
+/** Reads that reply, which begins with an empty list of cursors. */
+export function readStoredDebt(reply: ByteReader): StoredDebt {
   readCursors(reply);
-  return reply.remaining > 0 ? reply.u53() : 0;
+  const sinceMs = reply.remaining > 0 ? reply.u53() : 0;
+  const isIncomplete = reply.remaining > 0 && reply.u8() === 1;
+  const missed = new Map<string, Missed>();
+  while (reply.remaining > 0) missed.set(reply.text(), readMissed(reply));
+  return { sinceMs, isIncomplete, missed };
 }
 
 /** A repair that is due when a connection attaches. */

@@ -308,7 +308,7 @@ export class InboxCoprocessor implements Coprocessor {
     }
     if (input.remaining > 0 && this.meta.version >= RETAINED_CURSOR_VERSION)
       writeCursors(output, exchangeCursors(sessions, session, readCursors(input), writer));
-    this.queue.repairs.report(session, readRepair(input), output);
+    this.queue.repairs.report(session, readRepair(input), writer, output);
   }
 
   query(_input: ByteReader, _reader: KvReader, _output: ByteWriter): void {

@@ -35,11 +35,10 @@ function play(seed: number, size: number, settings: NodeSettings): void {
   const sent: Sent[] = [];
   const retained = new Map<string, Sent>();
 
-  // A message at QoS 0 may pass one that waits for an acknowledgement, so only viewers at QoS 0 read `v/any/#`.
   function publish(at: number, round: number, retain: boolean, isDeletion: boolean): void {
     const acknowledged = 1 + random.below(2);
     const qos = [0, acknowledged, round < ROUNDS / 2 ? 0 : acknowledged, random.below(3)][at % 4]!;
-    const topic = `v/${at % 4 === 3 ? 'any' : 'rising'}/${at}`;
+    const topic = `v/${at}`;
     const number = sent.length;
     sent.push({ number, topic, qos, retain, isDeletion });
     if (retain) retained.set(topic, sent[number]!);
@@ -54,7 +53,7 @@ function play(seed: number, size: number, settings: NodeSettings): void {
   function join(): void {
     const qos = viewers.length % 3;
     const traits = {
-      filter: qos === 0 ? 'v/#' : 'v/rising/#',
+      filter: 'v/#',
       qos,
       retainHandling: random.pick([0, 0, 2]),
       isPersistent: random.chance(0.3),
@@ -89,7 +88,7 @@ function play(seed: number, size: number, settings: NodeSettings): void {
 }
 
 it.for(Object.keys(SETTINGS).flatMap(name => [1, 3].map(size => [name, size] as const)))(
-  'with %s on %i nodes, viewers end with the true state, never go back, and get no message of QoS 2 twice',
+  'with %s on %i nodes, viewers end with the true state, never go back within one QoS, and get no message of QoS 2 twice',
   { tags: 'slow' },
   ([name, size]) => {
     const random = randomFor(`viewers ${name} ${size}`);

@@ -163,9 +163,10 @@ class Checker {
     });
   }
 
-  /** Returns the copies of a status that correct the server's own disorder. */
+  /** Returns the copies of a status, or of a retained message at QoS 0, that correct the server's own disorder. */
   private statusRepeats(timeline: Timeline, message: Sent): Due[] {
-    if (!message.isStatus || !this.profile.repeatsStatuses) return [];
+    const isRepeated = message.isStatus || (message.retain && message.qos === 0);
+    if (!isRepeated || !this.profile.repeatsStatuses) return [];
     const copies = this.copiesOf(timeline, message);
     const needed = copies.filter(copy =>
       this.corrects(copy, message, copiesPerStream(timeline, message, copy)),
@@ -186,8 +187,8 @@ class Checker {
   }
 
   /**
-   * Returns whether a copy of a status follows an older retained message that came late, and no later message. Up to
-   * `copiesMax` adjacent copies count as one.
+   * Returns whether a copy of a status follows an older retained message that came late, and no later message. One
+   * at QoS 0 may follow any queued message that it has overtaken. Up to `copiesMax` adjacent copies count as one.
    */
   private corrects(copy: Received, status: Sent, copiesMax: number): boolean {
     const { received, sent } = this.history;
@@ -201,7 +202,11 @@ class Checker {
     // All deletions have the same payload, so a copy can have several sources.
     const olderSources = ({ topic, payload }: Received) =>
       sent.filter(one => one.topic === topic && one.payload === payload && !this.isBefore(status, one));
+    const hasOvertaken =
+      status.qos === 0 && stream.slice(0, first).some(one => one.qos > 0 && one.at > status.sentAt);
+    if (hasOvertaken && olderSources(previous).length > 0) return true;
     return (
+      status.isStatus &&
       olderSources(previous).some(({ retain }) => retain) &&
       stream.slice(0, at).every(other => olderSources(other).length > 0)
     );

@@ -61,6 +61,7 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
   backlog: Backlog | null = null;
   overflow: Overflow | null = null;
   owed: Owed | null = null;
+  isOvertaken = false;
   /** Null unless the session has conflated topics. */
   window: OutputWindow | null = null;
   version: ProtocolVersion = 4;
@@ -87,6 +88,7 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
   abstract resumeSending(): void;
   /** Is called for each message of an ordinary subscription that the overflow drops. */
   abstract onMissed(publication: Publication): void;
+  abstract onCrossing(publication: Publication, qos: number, retain: number): void;
   /** Ends `isQuiet`. */
   abstract wake(): void;
 

@@ -51,6 +51,10 @@ export interface Receiver extends Writer, ConnectionStats {
   readonly aliasMax: number;
   /** Null unless the client is owed topics (retained/owed-topics.ts). */
   readonly owed: Owed | null;
+  /** True once a retained message at QoS 0 may have passed the client's queue (retained/overtaking.ts). */
+  readonly isOvertaken: boolean;
+  /** Is called for each such message, and from then on for each message at QoS 1 or 2. */
+  onCrossing(publication: Publication, qos: number, retain: number): void;
 }
 
 /** The QoS, the RETAIN flag and the subscription identifiers with which a receiver gets a message. */
@@ -147,6 +151,8 @@ export class Sender {
     )
       return false;
     receiver.owed?.onSent(publication, qos, retain);
+    if (qos === 0 ? publication.retain || retain === 1 : receiver.isOvertaken)
+      receiver.onCrossing(publication, qos, retain);
     const passes =
       publication.passEnd > 0 &&
       this.hasFullLifetime(publication) &&

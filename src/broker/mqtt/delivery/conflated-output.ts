@@ -133,6 +133,12 @@ export class ConflatedOutput implements Viewer {
     return change.copy.qos === 0 || subscription.qos === 0;
   }
 
+  /** Returns whether a message on a topic may still wait here. */
+  mayHold(topic: string): boolean {
+    const { position } = this;
+    return position !== null && (position.latest.latestOf(topic)?.seq ?? 0) > position.passedSeq;
+  }
+
   /** Sends waiting messages as far as the window allows. It must not be called during a delivery. */
   pump(): void {
     const { session, position, window } = this;

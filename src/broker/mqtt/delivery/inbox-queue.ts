@@ -20,13 +20,14 @@ import type { CopyBalance } from './copy-balance.js';
 import type { Handover } from './handover.js';
 import type { InboxQueues } from './inbox-queues.js';
 import { deleteSubscriptions, type QueueMark, setQueueLimits } from './inbox-requests.js';
-import { empty, InboxWindow, idOf } from './inbox-window.js';
+import { empty, InboxWindow, idOf, NO_SEQ } from './inbox-window.js';
 import { AWAITING } from './inflight-out.js';
 import { Prefetched } from './prefetched.js';
 import { Qos0Paths, queuesQos0 } from './qos0-paths.js';
 import { countDenied } from './read-acl.js';
 import type { RetainedProgress } from './retained-progress.js';
 import type { QueueOwner } from './session-queue.js';
+import { SkippedSeqs } from './skipped-seqs.js';
 import { type PushedEntry, StoredDelivery } from './stored-delivery.js';
 import { UnsentReturns } from './unsent-returns.js';
 
@@ -59,6 +60,8 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
   private overtaken: Fifo<StoredDelivery> | null = null;
   /** The inbox has pushed or skipped every message up to this sequence number. */
   private pushedSeq = 0;
+  /** Null until the inbox has skipped a message that no earlier connection has sent. */
+  private skipped: SkippedSeqs | null = null;
   /** The size of the waiting deliveries in units of credit. */
   private waitingCredit = 0;
   /** True while the queue waits for the content of a message (message-reader.ts). */
@@ -146,6 +149,13 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
 
   offer(): boolean {
     return true;
+  }
+
+  /** Sends a message that the inbox does not have, at QoS 1, or at QoS 0 if the window is full. */
+  sendUnqueued(publication: Publication, { retainAsPublished, ids }: Subscription): void {
+    const id = this.isWindowFull ? 0 : this.takeIdFor(NO_SEQ);
+    const isSent = this.session.write(publication, Math.min(id, 1), id, 0, Number(retainAsPublished), ids);
+    if (!isSent && id > 0) this.release(id);
   }
 
   /** The store gives the queue the same messages. Only a handover needs to see them. */
@@ -271,6 +281,7 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
   }
 
   private onArrived(seq: number): void {
+    if (seq - 1 > this.pushedSeq) this.skipTo(seq - 1);
     this.pushedSeq = seq;
     if (this.pendingNamed > 0) this.pendingNamed--;
   }
@@ -337,7 +348,19 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
 
   /** Notes that the messages up to `seq` which have not arrived have expired or are gone. `onPushed` follows. */
   skipTo(seq: number): void {
+    this.noteSkipped(this.pushedSeq + 1, seq);
     this.pushedSeq = Math.max(this.pushedSeq, seq);
+  }
+
+  private noteSkipped(first: number, last: number): void {
+    if (last >= first && last > this.redeliverTo) (this.skipped ??= new SkippedSeqs()).add(first, last);
+  }
+
+  /** Returns whether the client gets a message that the inbox has displaced, or undefined if that is unknown. */
+  deliversDisplaced(seq: number): boolean | undefined {
+    if (seq <= this.redeliverTo) return undefined;
+    if (seq > this.pushedSeq) return false;
+    return this.skipped === null || this.skipped.lacks(seq);
   }
 
   onPushed(usedCredit: number): void {
@@ -424,8 +447,10 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
     if (this.isPaused) return;
     while ((!this.isEmpty || this.sendPrefetched()) && !this.isWindowFull && session.canWrite()) {
       const next = waiting[this.head]!;
-      if (next.isDropped) this.head++;
-      else if (!this.send(next)) break;
+      if (next.isDropped) {
+        this.head++;
+        this.noteSkipped(next.seq, next.seq);
+      } else if (!this.send(next)) break;
       this.forget(next);
     }
     if (this.head === waiting.length) {

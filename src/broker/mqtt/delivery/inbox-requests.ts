@@ -10,7 +10,12 @@ import {
 } from '../../../common/contract/inbox.js';
 import { writeReleased } from '../../../common/contract/inbox-messages.js';
 import { type Qos0Change, readQos0Reply, writeQos0Change } from '../../../common/contract/qos0.js';
-import { type Repair, readRepairSince, writeRepair } from '../../../common/contract/queue-repair.js';
+import {
+  type Repair,
+  readStoredDebt,
+  type StoredDebt,
+  writeRepair,
+} from '../../../common/contract/queue-repair.js';
 import {
   type RetainedCursor,
   readCursors,
@@ -76,9 +81,13 @@ export function exchangeCursors(
   });
 }
 
-/** Stores the state of a repair. `done` receives the time of the oldest dropped message. */
-export function reportRepair(to: Attachment, repair: Repair, done: ((sinceMs: number) => void) | null): void {
-  const call = done && orDisconnect(to, body => done(body === undefined ? 0 : readRepairSince(body)));
+/** Stores the state of a repair. `done` is not called if the inbox fails, which ends the session. */
+export function reportRepair(
+  to: Attachment,
+  repair: Repair,
+  done: ((debt: StoredDebt) => void) | null,
+): void {
+  const call = done && orDisconnect(to, body => body && done(readStoredDebt(body)));
   send(to, OP.INBOX_UNSUBSCRIBE, call, frame => writeRepair(frame, to.attachment, repair));
 }
 

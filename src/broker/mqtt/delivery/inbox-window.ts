@@ -11,6 +11,8 @@ import { type QueueOwner, SessionQueue } from './session-queue.js';
 const RELEASED_MAX = 1024; // @tiny 2 4
 /** The number of packet ids. */
 const IDS = 65_535;
+/** Stands for the sequence number of a message that the inbox does not have. */
+export const NO_SEQ = 0;
 /** All idle queues share this list, which stays empty. */
 const NO_SEQS: number[] = [];
 
@@ -60,10 +62,19 @@ export abstract class InboxWindow extends SessionQueue {
    * redelivery. A receiver inside the broker does not, and may keep one message for a long time.
    */
   protected takeOtherId(seq: number, qos: number): number {
-    if (qos !== 1 || !this.session.takesAnyPacketId) return 0;
+    return qos === 1 && this.session.takesAnyPacketId ? this.takeIdFor(seq) : 0;
+  }
+
+  /** Takes a spare id for a message of QoS 1. */
+  protected takeIdFor(seq: number): number {
     const id = this.takeSpareId(() => 0);
     (this.otherSeqs ??= new Map()).set(id, seq);
     return id;
+  }
+
+  /** True while a message that the inbox does not have is in flight. */
+  get hasUnqueued(): boolean {
+    return this.otherSeqs?.values().some(seq => seq === NO_SEQ) === true;
   }
 
   /** Returns the sequence number of a message in flight. */
@@ -128,7 +139,8 @@ export abstract class InboxWindow extends SessionQueue {
   }
 
   protected finish(id: number): void {
-    this.finishSeq(this.seqOf(id));
+    const seq = this.seqOf(id);
+    if (seq !== NO_SEQ) this.finishSeq(seq);
     this.release(id);
   }
 

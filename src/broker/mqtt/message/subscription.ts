@@ -13,7 +13,7 @@ export class Subscription {
   readonly retainAsPublished: boolean;
   /** True if the subscription is never merged with others (`OPTION.OWN_COPY`). */
   readonly hasOwnCopy: boolean;
-  /** True if the repair of a stored queue must pass it over (`OPTION.DECLINES_RETAINED`). */
+  /** True if the client has never asked for its retained messages (`OPTION.DECLINES_RETAINED`). */
   readonly declinesRetained: boolean;
   /** Subscription identifiers, ascending by subscription; null when there are none. */
   readonly ids: readonly number[] | null;

@@ -6,9 +6,10 @@
  *    (connection/overflow.ts). QoS 1 and 2 messages join that from the session's queue, in memory or in the store
  *    (delivery/session-queue.ts), when they get a packet id, so QoS 0 messages pass a full window. After a SUBSCRIBE,
  *    messages are first held behind its retained ones (held-messages.ts).
- * 3. **The owed topics** are those on which the line has dropped a message with RETAIN. Their values are read from the
- *    store, and are sent when nothing waits before them in the line (repair.ts), so they cannot be outdated. A viewer's
- *    conflated topics are owed too, but as a position in an order that the viewers share (delivery/conflation.ts).
+ * 3. **The owed topics** are those whose last message the line has dropped, or has followed with an older one (overtaking.ts).
+ *    Their retained values are read from the store, and are sent when nothing waits before them in the line (repair.ts), so
+ *    they cannot be outdated. A viewer's conflated topics are owed too, but as a position in an order that the viewers share
+ *    (delivery/conflation.ts).
  *
  * The line's parts stay separate because each has its own unit. The overflow has approved packets with their ids, which a stored
  * queue takes from its sequence numbers. Held messages have no ids yet, and retained messages pass them.
@@ -18,14 +19,16 @@
  *
  * The names take at most `connectionBufferBytesMax`, and count in the ledger. Beyond that, and after a drop from a stored
  * queue, the session is owed what has been retained since the first such drop. A lookup by time cannot find a deletion, or
- * tell whether a message of QoS 2 was sent, so half of the room is kept for their names. If one of them does not fit, the
- * client is disconnected when it has caught up.
+ * tell whether a message of QoS 2 was sent, so half of the room is kept for their names, and a stored queue keeps them on disk
+ * (contract/queue-repair.ts). If one of them does not fit, the client is disconnected when it has caught up.
  */
+import { hashOfMissed, type Missed, type StoredDebt } from '../../../common/contract/queue-repair.js';
 import { matches } from '../../../common/topic/topic.js';
 import { ordinarySubscriptionsTo } from '../delivery/read-acl.js';
 import { isLookedUp } from '../message/looked-up.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
+import { copiesOf } from '../routing/subscriber-list.js';
 import type { MemoryAccount } from '../thread/memory-ledger.js';
 import type { OrderedSession } from './output-order.js';
 
@@ -43,6 +46,11 @@ export interface Debt {
   readonly mayLoseName: boolean;
   /** The filter for which a lookup had found them. It is undefined for live messages. */
   readonly lookedUpFor: string | undefined;
+  /**
+   * True if this thread has dropped nothing, and only suspects that the client lacks a value of QoS 0 or a deletion from
+   * `sinceMs` on. Other values come through the queue. A deletion is sent only if the name may not be lost.
+   */
+  readonly isSuspicion: boolean;
 }
 
 /** The dropped messages that have no names. */
@@ -70,6 +78,8 @@ export class OwedTopics {
   private settledMs: Map<string, number> | null = null;
   /** A message up to this time may have been sent at QoS 2, although `settledMs` lacks it. */
   private qos2SentMs = NEVER;
+  /** The messages that the stored queue has dropped, and that no lookup has brought yet. They count as settled bytes. */
+  private readonly missed = new Map<string, Missed>();
   private readonly account: MemoryAccount;
   private namedBytes = 0;
   private settledBytes = 0;
@@ -100,8 +110,27 @@ export class OwedTopics {
         : { arrival, qos, mayLoseName: payloadBytes > 0 && !isOnce }),
       sinceMs: Math.min(publishedAtMs, old?.sinceMs ?? NEVER),
       lookedUpFor: old === undefined || old.lookedUpFor === lookedUpFor ? lookedUpFor : undefined,
+      isSuspicion: false,
     };
-    if (old === undefined) {
+    this.add(topic, debt);
+  }
+
+  /** Owes a topic on which the client may lack a later message. `qos` is that with which a deletion is sent. */
+  suspect(topic: string, qos: number, sinceMs: number, mayBeDeleted: boolean): void {
+    const old = this.named.get(topic);
+    if (old?.isSuspicion === false) return;
+    this.add(topic, {
+      arrival: 0,
+      qos: Math.max(qos, old?.qos ?? 0),
+      sinceMs: Math.max(sinceMs, old?.sinceMs ?? 0),
+      mayLoseName: !mayBeDeleted && old?.mayLoseName !== false,
+      lookedUpFor: undefined,
+      isSuspicion: true,
+    });
+  }
+
+  private add(topic: string, debt: Debt): void {
+    if (!this.named.has(topic)) {
       const bytesMax = debt.mayLoseName ? this.bytesMax / 2 : this.bytesMax;
       if (this.namedBytes + bytesOf(topic) > bytesMax) return this.oweUnnamed(topic, debt);
       this.charge(bytesOf(topic), 0);
@@ -117,6 +146,32 @@ export class OwedTopics {
     (this.unnamed ??= new UnnamedDebt()).add(filters, qos, sinceMs);
   }
 
+  /** Takes over what the stored queue owes. */
+  protected oweStored({ sinceMs, isIncomplete, missed }: StoredDebt): void {
+    const { subscriptions, storedQueue } = this.session;
+    this.isIncomplete ||= isIncomplete;
+    for (const qos of storedQueue!.qos0Paths === null ? [1, 2] : [0, 1, 2])
+      (this.unnamed ??= new UnnamedDebt()).add(subscriptions.filters(), qos, sinceMs);
+    for (const topic of this.missed.keys()) this.forgetMissed(topic);
+    for (const [topic, one] of missed) {
+      const { isDeletion, publishedAtMs, seq } = one;
+      if (!isDeletion) {
+        this.missed.set(topic, one);
+        this.charge(0, bytesOf(topic));
+      } else if (publishedAtMs >= (this.settledMs!.get(topic) ?? 0) && !this.hasSentDisplaced(seq))
+        this.suspect(topic, 1, publishedAtMs, true);
+    }
+  }
+
+  private hasSentDisplaced(seq: number): boolean {
+    const queue = this.session.storedQueue!;
+    return seq < queue.nextSeqToSend && queue.deliversDisplaced(seq) === true;
+  }
+
+  private forgetMissed(topic: string): void {
+    if (this.missed.delete(topic)) this.charge(0, -bytesOf(topic));
+  }
+
   protected expectLookupByTime(): void {
     if (this.settledMs !== null) return;
     this.settledMs = new Map();
@@ -127,9 +182,9 @@ export class OwedTopics {
   onSent(publication: Publication, qos: number, retain: number): void {
     const topic = nameOf(publication);
     const isFound = isLookedUp(publication, retain);
-    // A lookup may have read its message before the dropped one arrived.
-    if (!isFound && publication.numberArrival() > (this.named.get(topic)?.arrival ?? NEVER))
-      this.settle(topic);
+    const debt = this.named.get(topic);
+    if (debt !== undefined && settles(publication, qos, isFound, debt)) this.settle(topic);
+    if (isFound && this.missedOf(publication) !== undefined) this.forgetMissed(topic);
     const isState = isFound || publication.retain;
     if (this.settledMs === null || (isState && qos < 2)) return;
     const { publishedAtMs } = publication;
@@ -149,13 +204,39 @@ export class OwedTopics {
   }
 
   /** Returns whether a subscription is owed a message that a lookup by time has found. */
-  protected owes({ sinceMs }: UnnamedDebt, found: Publication, { filter, qos }: Subscription): boolean {
+  protected owes({ sinceMs }: UnnamedDebt, found: Publication, subscription: Subscription): boolean {
     const { publishedAtMs } = found;
-    const declinedAtMs = this.session.declinedAtMs?.get(filter) ?? 0;
+    const declinedAtMs = this.session.declinedAtMs?.get(subscription.filter);
     const settledMs = this.settledMs?.get(nameOf(found)) ?? 0;
-    if (publishedAtMs < Math.max(sinceMs[found.qos]!, declinedAtMs, settledMs)) return false;
-    // Within one millisecond the time gives no order, and only a repeat at QoS 2 is worse than a loss.
-    return Math.min(found.qos, qos) < 2 || publishedAtMs > Math.max(settledMs, this.qos2SentMs);
+    if (publishedAtMs < Math.max(sinceMs[found.qos]!, declinedAtMs ?? 0, settledMs)) return false;
+    const missed = this.missedOf(found);
+    const qos = Math.min(found.qos, subscription.qos);
+    // Only the stored queue knows which earlier messages are newer than a subscription of an earlier connection.
+    const mayPrecede = subscription.declinesRetained && publishedAtMs < this.session.connection.connectedAtMs;
+    if (mayPrecede && missed === undefined) return false;
+    // Within one millisecond the time gives no order.
+    if (qos < 2 || publishedAtMs > Math.max(settledMs, this.qos2SentMs)) return true;
+    if (missed === undefined) return false;
+    const isDelivered = this.isDelivered(missed, nameOf(found));
+    this.isIncomplete ||= isDelivered === undefined && settledMs === 0;
+    return isDelivered === false;
+  }
+
+  private missedOf(found: Publication): Missed | undefined {
+    const missed = this.missed.get(nameOf(found));
+    const { publishedAtMs, buffer, payloadStart, payloadEnd } = found;
+    const isSame =
+      missed?.publishedAtMs === publishedAtMs &&
+      missed.hash === hashOfMissed(buffer, payloadStart, payloadEnd);
+    return isSame ? missed : undefined;
+  }
+
+  /** Returns whether the client gets a message that the stored queue has dropped, or undefined if that is unknown. */
+  private isDelivered({ seq }: Missed, topic: string): boolean | undefined {
+    const { session } = this;
+    // The queue may have taken the copy of another subscription.
+    if (copiesOf(ordinarySubscriptionsTo(session, topic)).length > 1) return undefined;
+    return seq > 0 && session.storedQueue!.deliversDisplaced(seq);
   }
 
   settle(topic: string): void {
@@ -183,6 +264,8 @@ export class OwedTopics {
   private forgetSettled(): void {
     this.qos2SentMs = Math.max(this.qos2SentMs, this.session.storedQueue?.qos2SentMs ?? NEVER);
     this.settledMs?.clear();
+    this.isIncomplete ||= this.missed.size > 0;
+    this.missed.clear();
     this.charge(0, -this.settledBytes);
   }
 
@@ -196,6 +279,13 @@ export class OwedTopics {
     this.settledBytes += settledBytes;
     this.account.charge(this.session.tenant.name, namedBytes + settledBytes);
   }
+}
+
+/** Returns whether a message that is sent is newer than a debt. */
+function settles(sent: Publication, qos: number, isFound: boolean, debt: Debt): boolean {
+  // A lookup may have read its message before the dropped one arrived.
+  if (!debt.isSuspicion) return !isFound && sent.numberArrival() > debt.arrival;
+  return sent.publishedAtMs > debt.sinceMs || (qos === 0 && !isFound && sent.publishedAtMs === debt.sinceMs);
 }
 
 const bytesOf = (topic: string): number => ENTRY_BYTES + topic.length;

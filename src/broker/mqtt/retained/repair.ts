@@ -1,4 +1,5 @@
 import { Message } from '../../../common/contract/message.js';
+import { decodeOrigin } from '../../../common/contract/origin.js';
 import { REPAIR } from '../../../common/contract/queue-repair.js';
 import { REASON } from '../../codec/codec.js';
 import { markQueueEnd, type QueueMark, reportRepair } from '../delivery/inbox-requests.js';
@@ -7,6 +8,7 @@ import { sendQos0 } from '../delivery/qos0.js';
 import { ordinarySubscriptionsTo } from '../delivery/read-acl.js';
 import { markAsLookedUp } from '../message/looked-up.js';
 import { Publication } from '../message/publication.js';
+import type { Subscription } from '../message/subscription.js';
 import { copiesOf } from '../routing/subscriber-list.js';
 import type { MemoryAccount } from '../thread/memory-ledger.js';
 import type { OrderedSession } from './output-order.js';
@@ -16,7 +18,7 @@ import { PAGE_BYTES } from './retained-lookups.js';
 import { readTopics } from './topic-reader.js';
 
 const TOO_MANY_MISSED =
-  'this client has missed more deletions of retained messages, or retained messages of QoS 2, than the node can repeat; connect and subscribe again';
+  'this client has missed more retained messages or deletions than the node can repeat; connect and subscribe again';
 
 /** The repairs of one thread. */
 export class Repairs {
@@ -78,13 +80,20 @@ export class Repair extends OwedTopics {
     if (values.length > 0 || connection.overflow !== null || !session.canWrite()) return;
     if (named.size > 0) this.read();
     if (!queue.canSendNow(1) || retainedFeed?.hasLookups || this.awaitsReply) return;
-    if (this.isIncomplete) this.disconnect();
+    if (this.isIncomplete && this.stored === 'none') this.disconnect();
     else if (this.stored === 'due') this.takeStoredDebt();
     else if (this.unnamed !== null) this.lookUpByTime(this.unnamed);
-    else if (retainedFeed === null && named.size + values.length === 0 && this.stored !== 'announced') {
-      if (this.stored === 'running') reportRepair(session.storedQueue!, REPAIR.NONE, null);
-      this.close();
-    }
+    else if (retainedFeed === null && named.size + values.length === 0 && this.stored !== 'announced')
+      this.finish();
+  }
+
+  /** The stored queue keeps its debt until the client has acknowledged the deletions, or is told that it lacks some. */
+  private finish(): void {
+    const { storedQueue } = this.session;
+    if (this.isIncomplete) return this.disconnect();
+    if (storedQueue?.hasUnqueued) return;
+    if (this.stored === 'running') reportRepair(storedQueue!, REPAIR.NONE, null);
+    this.close();
   }
 
   private read(): void {
@@ -114,21 +123,18 @@ export class Repair extends OwedTopics {
   /** Returns false if the value must go on waiting. */
   private send({ topic, debt, message }: Value): boolean {
     const { session } = this;
-    const { queue, readAcl, conflated } = session;
+    const { queue, storedQueue, conflated } = session;
     if (this.named.get(topic) !== debt) return true;
-    const value = message?.cloneForRepublish() ?? deletionOf(topic, debt.qos, session.turns.clusterMs());
-    const readable = ordinarySubscriptionsTo(session, topic).filter(
-      one =>
-        (debt.lookedUpFor ?? one.filter) === one.filter &&
-        readAcl?.allows(one, topic) !== false &&
-        !conflated?.supersedes(one, value),
-    );
-    // An older value means that the store has not taken the dropped one.
-    const copies = value.publishedAtMs < debt.sinceMs ? [] : copiesOf(readable);
+    if (debt.isSuspicion && conflated?.mayHold(topic)) return false;
+    const value = message?.cloneForRepublish() ?? deletionOf(topic, debt.qos, debt.sinceMs);
+    const copies = isOwed(debt, message) ? this.copiesFor(topic, debt, value) : [];
     // Like a live message, a value at QoS 0 passes the queue. A deletion may have had any QoS, and may wait there itself.
     const followsQueue = (message === undefined || value.qos > 0) && copies.some(({ qos }) => qos > 0);
     if (session.connection.overflow !== null || !session.canWrite()) return false;
-    if (followsQueue && !(session.storedQueue?.hasReached(this.mark!) ?? queue.canSendNow(1))) return false;
+    if (followsQueue && !(storedQueue?.hasReached(this.mark!) ?? queue.canSendNow(1))) return false;
+    // The inbox brings each value of QoS 1 or 2, but nothing that is absent.
+    const passesInbox = storedQueue !== null && message === undefined && followsQueue && value.qos > 0;
+    if (passesInbox && storedQueue.isWindowFull) return false;
     this.settle(topic);
     value.origin = null;
     value.retain = true;
@@ -136,21 +142,33 @@ export class Repair extends OwedTopics {
     for (const subscription of copies) {
       const qos = Math.min(value.qos, subscription.qos);
       if (qos === 0) sendQos0(session, value, subscription);
+      else if (passesInbox) storedQueue.sendUnqueued(value, subscription);
       else if (!value.retain && queue instanceof MemoryQueue) queue.offerRetained(value, subscription, qos);
       else queue.offer(value, subscription, qos);
     }
     return true;
   }
 
+  private copiesFor(topic: string, debt: Debt, value: Publication): readonly Subscription[] {
+    const { session } = this;
+    const isOwn = value.origin !== null && decodeOrigin(value.origin).clientId === session.clientId;
+    const readable = ordinarySubscriptionsTo(session, topic).filter(
+      one =>
+        (debt.lookedUpFor ?? one.filter) === one.filter &&
+        !(one.noLocal && isOwn && debt.lookedUpFor === undefined) &&
+        session.readAcl?.allows(one, topic) !== false &&
+        (debt.isSuspicion || !session.conflated?.supersedes(one, value)),
+    );
+    return copiesOf(readable);
+  }
+
   private takeStoredDebt(): void {
     const { session } = this;
     this.stored = 'running';
     this.awaitsReply = true;
-    reportRepair(session.storedQueue!, REPAIR.RUNNING, sinceMs => {
-      // The stored session does not say since when such a subscription has existed.
-      const filters = session.subscriptions.where(one => !one.declinesRetained).map(({ filter }) => filter);
-      for (const qos of session.queue.qos0Paths === null ? [1, 2] : [0, 1, 2])
-        (this.unnamed ??= new UnnamedDebt()).add(filters, qos, sinceMs);
+    reportRepair(session.storedQueue!, REPAIR.RUNNING, debt => {
+      if (session.ended) return;
+      this.oweStored(debt);
       this.awaitsReply = false;
       this.pump();
     });
@@ -169,8 +187,9 @@ export class Repair extends OwedTopics {
   }
 
   private disconnect(): void {
-    const { connection, queue, io } = this.session;
+    const { connection, queue, storedQueue, io } = this.session;
     if (connection.unsentBytes + queue.inflightCount > 0) return;
+    if (this.stored === 'running') reportRepair(storedQueue!, REPAIR.NONE, null);
     io.clientLog.rejected(connection, { reasonCode: REASON.quotaExceeded }, TOO_MANY_MISSED);
     connection.disconnect(REASON.quotaExceeded, TOO_MANY_MISSED, 'keep-will');
   }
@@ -180,6 +199,13 @@ export class Repair extends OwedTopics {
     this.repairs.all.delete(this);
     this.session.connection.owed = null;
   }
+}
+
+/** `message` is the topic's present value, or undefined if it has none. */
+function isOwed({ isSuspicion, mayLoseName, sinceMs }: Debt, message: Publication | undefined): boolean {
+  if (message === undefined) return !isSuspicion || !mayLoseName;
+  // An older value means that the store has not taken the dropped one.
+  return message.publishedAtMs >= sinceMs && (!isSuspicion || message.qos === 0);
 }
 
 function deletionOf(topic: string, qos: number, publishedAtMs: number): Publication {

@@ -274,6 +274,10 @@ export class ClientConnection extends Connection implements WorkWaiter {
     this.session?.onMissed(publication);
   }
 
+  onCrossing(publication: Publication, qos: number, retain: number): void {
+    this.session?.onCrossing(publication, qos, retain);
+  }
+
   // -- closing -----------------------------------------------------------------------------------------------
 
   fail(reasonCode: number, clause: string, reason: string, willPolicy: WillPolicy = 'keep-will'): void {

@@ -489,8 +489,27 @@ export class Session extends Publisher implements WatchedSession {
   onMissed(publication: Publication, lookedUpFor?: Subscription): void {
     if (lookedUpFor === undefined) this.retainedFeed?.pace.onLiveDropped();
     const isState = publication.retain || lookedUpFor !== undefined;
-    if (isState && !this.ended && this.connection.socket.bridge === undefined)
-      this.openRepair().owe(publication, lookedUpFor?.filter);
+    if (!isState || !this.mayBeOwed) return;
+    this.sessions.overtaking.note(this, publication);
+    this.openRepair().owe(publication, lookedUpFor?.filter);
+  }
+
+  private get mayBeOwed(): boolean {
+    return !this.ended && this.connection.socket.bridge === undefined;
+  }
+
+  /** Notes a retained message that is sent at QoS 0, or checks whether one has overtaken a queued message. */
+  onCrossing(publication: Publication, qos: number, retain: number): void {
+    if (!this.mayBeOwed) return;
+    const { overtaking } = this.sessions;
+    if (qos === 0) return overtaking.note(this, publication);
+    const { topicBytes, publishedAtMs, payloadBytes } = publication;
+    // Within one millisecond, only the retained store can tell which message is newer.
+    const sinceMs = publication.retain || retain === 1 ? publishedAtMs : publishedAtMs + 1;
+    const newer = overtaking.find(this, topicBytes, 0, topicBytes.length, sinceMs);
+    if (newer === 'none') return;
+    const mayBeDeleted = newer === 'deletion' && payloadBytes > 0;
+    this.openRepair().suspect(topicBytes.toString('utf8'), 0, sinceMs, mayBeDeleted);
   }
 
   /** Continues all output that has waited for the socket, for the window or for a rate. */
@@ -576,8 +595,11 @@ export class Session extends Publisher implements WatchedSession {
   }
 
   takesBytes(bytes: Uint8Array, { retain, topicStart, topicEnd, publishedAtMs }: MessageHead): boolean {
-    const { statuses } = this.sessions;
-    if (this.connection.overflow !== null || this.connection.owed !== null) return false;
+    const { statuses, overtaking } = this.sessions;
+    const { overflow, owed, isOvertaken } = this.connection;
+    if (overflow !== null || owed !== null) return false;
+    if (isOvertaken && overtaking.find(this, bytes, topicStart, topicEnd, publishedAtMs) !== 'none')
+      return false;
     if (retain) return statuses.ignores(this, bytes, topicStart, topicEnd);
     if (!statuses.topics.isEmpty)
       statuses.topics.onUnretained(this.tenant, bytes, topicStart, topicEnd, publishedAtMs);

@@ -17,6 +17,7 @@ import { Publication } from '../message/publication.js';
 import type { ThreadHooks } from '../monitor/shard-monitor.js';
 import type { Cluster } from '../publish/cluster.js';
 import type { Flusher } from '../publish/flusher.js';
+import { Overtaking } from '../retained/overtaking.js';
 import { Repairs } from '../retained/repair.js';
 import type { Router } from '../routing/router.js';
 import type { Statuses } from '../status/statuses.js';
@@ -68,6 +69,7 @@ export class ShardSessions extends SessionIndex<Session> {
   readonly statuses: Statuses;
   readonly conflation: Conflation;
   readonly repairs: Repairs;
+  readonly overtaking: Overtaking;
   /** These two are null until the node has a queue of jobs. */
   queues: QueueFilters | null = null;
   queueMembers: QueueMembers | null = null;
@@ -94,6 +96,7 @@ export class ShardSessions extends SessionIndex<Session> {
     this.inboxQueues = new InboxQueues(io.turns, io.pressure);
     this.statuses = parts.statuses;
     this.repairs = new Repairs(io.ledger.accounts.missed);
+    this.overtaking = new Overtaking(parts.keys);
     this.conflation = new Conflation(io, parts.dispatcher);
   }
 

@@ -22,6 +22,7 @@ import type { Boundary } from '../../kv/kv.js';
  * | s | SessionRecord (session.ts) | the session's record |
  * | d instance f filter | subscription options | a subscription |
  * | d instance q seq | Entry (contract/queue-entry.ts) | a queued or in-flight message |
+ * | d instance m topic | Missed (contract/queue-repair.ts) | a message with RETAIN that the full queue has dropped |
  * | d instance o seq | empty | PUBREC has arrived, and PUBREL is pending |
  * | d instance r packet id | empty | a QoS 2 publish was received, and its PUBREL was not |
  * | d instance r packet id | Progress (progress.ts) | a partial mark: not all receivers have the QoS 2 message yet |
@@ -61,7 +62,13 @@ export const KIND = {
 export type KeyKind = (typeof KIND)[keyof typeof KIND];
 
 /** The kinds of entries that a session stores under `KIND.DATA` and its instance number. */
-export const DATA = { FILTER: 0x66, PENDING_PUBREL: 0x6f, QUEUED: 0x71, RECEIVED: 0x72 } as const;
+export const DATA = {
+  FILTER: 0x66,
+  MISSED: 0x6d,
+  PENDING_PUBREL: 0x6f,
+  QUEUED: 0x71,
+  RECEIVED: 0x72,
+} as const;
 export type DataKind = (typeof DATA)[keyof typeof DATA];
 
 /** The size of an instance number, a time or a sequence number in a key. */
@@ -212,6 +219,10 @@ export class InboxKeys {
 
   filter(address: SessionAddress, filter: string): Uint8Array {
     return rawText(this.data(address).u8(DATA.FILTER), filter).view();
+  }
+
+  missed(address: SessionAddress, topic: string): Uint8Array {
+    return rawText(this.data(address).u8(DATA.MISSED), topic).view();
   }
 
   received(address: SessionAddress, packetId: number): Uint8Array {

@@ -173,7 +173,7 @@ export class Queue {
    * exceed them and fit within the budget.
    */
   takesRun(session: SessionRecord, count: number, bytes: number, firstBytes: number): boolean {
-    if (session.holdsLetters) return false;
+    if (session.holdsLetters || session.missedBytes > 0) return false;
     const { queueMessages, queueBytes, queueLimits: limits = this.growth.settings } = session;
     return admissionOf(limits, queueMessages, queueBytes, firstBytes) === 'fits'
       ? admissionOf(limits, queueMessages + count - 1, queueBytes, bytes) === 'fits'
@@ -282,6 +282,7 @@ export class Queue {
 
   /** Like `enqueue`, but without the queue limits. */
   store(session: SessionRecord, entry: Uint8Array, bytes: number, writer: KvWriter): void {
+    if (session.missedBytes > 0) this.repairs.onQueued(session, entry, writer);
     const isInJournal = this.sessions.journal.append(session, entry);
     const seq = session.nextSeq++;
     if (isInJournal) this.sessions.journal.finishIfLarge(writer);

@@ -81,6 +81,10 @@ export class SessionRecord {
   repair: Repair = REPAIR.NONE;
   /** The time of the oldest message that the repair must make up for, or 0 if it is unknown. From storage format 17 on. */
   repairSinceMs = NO_TIME;
+  /** The size of the session's missed topics (missed-topics.ts). It is 0 unless `repairSinceMs` is known. */
+  missedBytes = 0;
+  /** Caches whether a subscription has `OPTION.DECLINES_RETAINED`. It is not stored. */
+  declinesRetained: boolean | undefined;
   /** No QoS 0 entry has a lower sequence number. It only shortens a search, and is not stored. */
   oldestQos0Seq = 0;
   /** The id of the source from which the session was imported, or 0 if it was not imported. */
@@ -155,7 +159,8 @@ export class SessionRecord {
    * lastAttachment, u32 expirySeconds, u32 willDelaySeconds, u53 detachedAtMs, u53 willDueMs, u53 nextSeq, u53 sentSeq, u32
    * queueMessages, u53 queueBytes, then as the flags say [u53 source], [QueueLimits], [u53 connectedMs], and last
    * [u53 grownFromBytes], [u8 further flags, unless they are 0], and as those say [text owner], [Filters
-   * skippedBy], and [u53 repairSinceMs, unless it is 0]. A record with such a field always has grownFromBytes, because the reader could not tell otherwise.
+   * skippedBy], [u53 repairSinceMs, unless it is 0], and [u32 missedBytes, unless it is 0]. A record with such a field always has
+   * grownFromBytes, because the reader could not tell otherwise.
    */
   read(reader: ByteReader): this {
     const flags = reader.u8();
@@ -193,6 +198,7 @@ export class SessionRecord {
     this.owner = (further & HAS_OWNER) === 0 ? NOBODY : reader.text();
     this.skippedBy = (further & IS_SKIPPED) === 0 ? NO_GROUPS : readFilters(reader);
     this.repairSinceMs = reader.remaining > 0 ? reader.u53() : NO_TIME;
+    this.missedBytes = reader.remaining > 0 ? reader.u32() : 0;
     return this;
   }
 
@@ -229,6 +235,7 @@ export class SessionRecord {
     if (this.owner !== NOBODY) writer.text(this.owner);
     if (this.skippedBy.length > 0) writeFilters(writer, this.skippedBy);
     if (this.repairSinceMs > 0) writer.u53(this.repairSinceMs);
+    if (this.missedBytes > 0) writer.u32(this.missedBytes);
   }
 }
 

@@ -321,6 +321,7 @@ export class Sessions {
 
   subscribed(session: SessionRecord, subscription: StoredSubscription): void {
     const { tenant, clientId } = session;
+    session.declinesRetained = undefined;
     this.tallies.of(session).addSubscriptions(session, 1);
     const tenantState = this.tenantStateOf(tenant);
     tenantState.subscribers ??= new Subscribers(this.hashKeys);
@@ -330,6 +331,7 @@ export class Sessions {
 
   unsubscribed(session: SessionRecord, subscription: StoredSubscription): void {
     const { tenant, clientId } = session;
+    session.declinesRetained = undefined;
     this.tallies.of(session).addSubscriptions(session, -1);
     const tenantState = this.tenantStateOf(tenant);
     tenantState.subscribers?.remove(clientId, subscription);

@@ -59,7 +59,7 @@ export const ORDERED_GROUPS_VERSION = 17;
 export const ANSWERS_VERSION = 17;
 /** A range records its outages, and they do not count as the absence of a client (inbox/state/downtime.ts). */
 export const DOWNTIME_VERSION = 17;
-/** A session keeps the time of the oldest retained message that its queue has dropped (contract/queue-repair.ts). */
+/** A session keeps the time and some topics of the retained messages that its queue has dropped (contract/queue-repair.ts). */
 export const REPAIR_TIME_VERSION = 17;
 /** The journal refers to the range's large entries instead of holding their messages (inbox/state/kept-entries.ts). */
 export const KEPT_ENTRIES_VERSION = 17;

@@ -68,6 +68,8 @@ export class Viewer {
   /** The last message of each topic, and the last one that was published with RETAIN. */
   readonly #last = new Map<string, Sent>();
   readonly #lastRetained = new Map<string, Sent>();
+  /** The last message of each topic that has arrived at QoS 1 or 2. */
+  readonly #lastAcknowledged = new Map<string, Sent>();
   readonly #arrivalsAtQos2 = new Map<Sent, number>();
   /** The number of messages that had been sent when each SUBACK arrived, or infinity. */
   readonly #subscribedAt: number[] = [];
@@ -104,13 +106,13 @@ export class Viewer {
     if (cmd === 'disconnect' && reasonCode !== 0x97) fail(`${this.#name} is disconnected with ${reasonCode}`);
     this.isClosed ||= cmd === 'closed';
     if (cmd === 'publish')
-      this.#judge(this.#sent[Number(properties?.contentType)] ?? this.#deletionOf(topic), qos, retain);
+      this.#judge(this.#sent[Number(properties?.contentType)] ?? this.#deletionOf(topic, qos), qos, retain);
   }
 
-  /** The repair of a deletion has no properties. It stands for the first one that the viewer lacks. */
-  #deletionOf(topic: string): Sent {
-    const lastNumber = this.#last.get(topic)?.number ?? -1;
-    const deletion = this.#sent.find(one => one.topic === topic && one.isDeletion && one.number > lastNumber);
+  /** The repair of a deletion has no properties. It stands for the first one that the viewer lacks, or below QoS 2 for its last. */
+  #deletionOf(topic: string, qos: number): Sent {
+    const from = (this.#last.get(topic)?.number ?? -1) + Number(qos === 2);
+    const deletion = this.#sent.find(one => one.topic === topic && one.isDeletion && one.number >= from);
     return deletion ?? fail(`${this.#name} gets a deletion of ${topic} that nobody has published`);
   }
 
@@ -120,10 +122,16 @@ export class Viewer {
     const complain = (words: string) => fail(`${this.#name} gets ${JSON.stringify(message)} ${words}`);
     if (declines && number < this.#firstLive) complain('from before its subscription');
     // A SUBSCRIBE brings the retained message also if a later one was not retained.
-    const newest = (isLookedUp && !declines ? this.#lastRetained : this.#last).get(topic);
+    const isAskedFor = isLookedUp && !declines;
+    // MQTT orders only the messages of one QoS. If QoS 0 has passed the queue, `lack` requires that its value comes again.
+    const isQueued = qos > 0 && !isAskedFor;
+    const newest = (isAskedFor ? this.#lastRetained : isQueued ? this.#lastAcknowledged : this.#last).get(
+      topic,
+    );
     if (number < (newest?.number ?? 0)) complain(`after ${JSON.stringify(newest)}`);
     this.#last.set(topic, message);
     if (message.retain) this.#lastRetained.set(topic, message);
+    if (qos > 0) this.#lastAcknowledged.set(topic, message);
     if (qos < 2) return;
     const arrivals = (this.#arrivalsAtQos2.get(message) ?? 0) + 1;
     const renewals = declines ? 0 : this.#subscribedAt.slice(1).filter(count => number < count).length;
@@ -141,19 +149,9 @@ export class Viewer {
         continue;
       const last = this.#last.get(topic);
       if (isDeletion && last?.isDeletion !== false) continue;
-      if ((last?.number ?? -1) < number && !this.#mayStayLost(message))
+      if ((last?.number ?? -1) < number)
         return `${this.#name} ends with ${JSON.stringify(last)} in place of ${JSON.stringify(message)}`;
     }
     return undefined;
-  }
-
-  /** The repair of a stored queue knows only a time (docs/limits.md, "Slow subscribers"). */
-  #mayStayLost({ qos, isDeletion }: Sent): boolean {
-    const granted = Math.min(qos, this.#traits.qos);
-    const { isPersistent, retainHandling } = this.#traits;
-    const hasSmallQueue = this.node.world.settings.limits?.queueMessagesMax !== undefined;
-    return (
-      isPersistent && hasSmallQueue && granted > 0 && (isDeletion || granted === 2 || retainHandling === 2)
-    );
   }
 }

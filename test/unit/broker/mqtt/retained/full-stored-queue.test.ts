@@ -160,12 +160,62 @@ describe.for(['newest', 'oldest'] as const)('a stored queue that drops the %s', 
     expect(read(viewer).messages.filter(({ retain }) => retain)).toEqual([]);
   });
 
-  it('sends no retained messages to a subscription that has never asked for them [MQTT-3.3.1-11]', () => {
-    const viewer = subscribe({ queueDropPolicy }, 'm/#', { rh: 2 });
-    viewer.client.sendSubscribe('m/#', { qos: 1, rh: 1 });
-    leave(read(viewer, 1));
+  it('gives a subscription with Retain Handling 2 what it has missed, and nothing older [MQTT-3.3.1-11]', () => {
+    const viewer = subscribe({ queueDropPolicy }, 'w');
+    send('w', 1, { retain: true });
+    flood();
+    send('w', 2, { retain: true });
+    broker.advance(100);
+    send('m/command', 1, { retain: true });
+    broker.advance(100);
+    viewer.client.sendSubscribe('m/#', { qos: 1, rh: 2 });
+    broker.advance(100);
+    leave(viewer);
     overflow(30);
-    expect(read().messages.filter(({ retain }) => retain)).toEqual([]);
+    broker.advance(100);
+    expect(new Map(metersOf(read()))).toEqual(stateOf(30, 2));
+  });
+
+  function overflowDeletions(count: number, prefix = 'm/'): void {
+    flood();
+    for (const at of range(count)) publisher.sendPublish(prefix + at, '', { qos: 1, retain: true });
+    flood();
+  }
+
+  it('sends the deletions that it has dropped, once, also after a crash', () => {
+    const viewer = subscribe({ queueDropPolicy });
+    retain(3, 1);
+    leave(read(viewer, 1));
+    overflowDeletions(3);
+    send('m/1', 2, { retain: true });
+    flood();
+    broker = broker.crashed();
+    const resumed = read();
+    expect(metersOf(resumed).sort()).toEqual([
+      ['m/0', 0],
+      ['m/1', 2],
+      ['m/2', 0],
+    ]);
+    leave(resumed);
+    expect(read().messages).toEqual([]);
+  });
+
+  it('tells its client once if it has dropped more deletions than it can name', () => {
+    leave(subscribe({ queueDropPolicy }));
+    overflowDeletions(90, `m${`/${'x'.repeat(1000)}`.repeat(3)}`);
+    expect(read().arrived.at(-1)).toMatchObject({ cmd: 'disconnect', reasonCode: 0x97 });
+    expect(read().arrived.filter(({ cmd }) => cmd === 'disconnect')).toEqual([]);
+  });
+
+  it('sends each message of QoS 2 once if its client stays connected, and all have the same time', () => {
+    leave(subscribe({ queueDropPolicy }, 'm/#', { qos: 2 }));
+    const viewer = broker.connect(VIEWER);
+    for (const at of range(100)) publisher.publish(`m/${at}`, `${at}`, { qos: 2, retain: true });
+    const received = range(40).flatMap(() => {
+      broker.advance(100);
+      return viewer.receive();
+    });
+    expect(received.map(Number).sort((one, other) => one - other)).toEqual(range(100));
   });
 
   it('is repaired for a subscription that was renewed with Retain Handling 2', () => {

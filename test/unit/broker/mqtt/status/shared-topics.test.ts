@@ -66,12 +66,12 @@ describe.each([
     expect(outcome(pump)).toEqual(['RUN STOP', 'STOP']);
   });
 
-  it('the wills of two clients arrive once, also if one passes the other', () => {
+  it('the last of two wills is repeated behind the other, which it has passed', () => {
     const pump = open({ ...options, properties: { receiveMaximum: 1 } });
     const panels = [panel({}, { payload: 'first' }), panel({}, { payload: 'second', qos: 0 })];
     run(panels[0]);
     for (const one of panels) one.cut();
-    expect(outcome(pump)).toEqual(['RUN second first', 'second']);
+    expect(outcome(pump)).toEqual(['RUN second first second', 'second']);
   });
 
   it('the last of two wills is repeated behind an older command that they have passed', () => {

@@ -183,12 +183,12 @@ describe.each([
     expect(settled(subscriber)).toEqual(['online', 'online', 'offline']);
   });
 
-  it('gets no repeat of an ordinary retained message', () => {
+  it('gets one repeat of an ordinary retained message that has passed an older one', () => {
     const subscriber = open({ ...options, properties: { receiveMaximum: 1 } });
     const publisher = broker.connect();
     for (const [at, qos] of ([1, 1, 0] as const).entries())
       publisher.publish('state', `${at}`, { qos, retain: true });
-    expect(settled(subscriber)).toEqual(['0', '2', '1']);
+    expect(settled(subscriber)).toEqual(['0', '2', '1', '2']);
   });
 });
 

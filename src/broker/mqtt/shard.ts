@@ -28,6 +28,7 @@ import { DropLog } from './dispatch/drop-log.js';
 import { FrameDispatcher } from './frame-dispatcher.js';
 import { DeduplicationIds } from './message/deduplication-ids.js';
 import { Drops } from './message/drops.js';
+import { HeldMemory } from './message/held-memory.js';
 import { LossLog } from './message/loss-log.js';
 import type { ThreadHooks } from './monitor/shard-monitor.js';
 import type { ShardOptions } from './mqtt.js';
@@ -415,8 +416,12 @@ function ioOf(
     turns,
     outbox,
     sender,
-    overflows: new OverflowBudget({ limits, pressure, remote, sharedUsage }),
+    overflows: new OverflowBudget({ limits, pressure, remote, sharedUsage, account: ledger.accounts.bursts }),
     ledger,
+    heldMemory: new HeldMemory(
+      ledger.accounts.held,
+      () => limits.connectedQueuesBytesMax / (sharedUsage?.threads ?? 1),
+    ),
     connectBudget: new ConnectBudget(memoryBytes, limits),
     pressure,
     workLimits,

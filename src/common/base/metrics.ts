@@ -500,7 +500,17 @@ export const MEMORY_PRESSURE = gauge(
   'Highest level of memory pressure in the last second. At 1, the node stops reading ahead; at 2, it slows down publishers; at 3, it stops buffering for blocked sockets; at 4, it refuses connections.',
 );
 /** The accounts of mqtt/thread/memory-ledger.ts. */
-export const MEMORY_ACCOUNTS = ['conflation', 'missed', 'qos0_inserts', 'receipts', 'sinks', 'jobs'] as const;
+export const MEMORY_ACCOUNTS = [
+  'conflation',
+  'missed',
+  'qos0_inserts',
+  'receipts',
+  'sinks',
+  'jobs',
+  'queues',
+  'bursts',
+  'held',
+] as const;
 export type MemoryAccountName = (typeof MEMORY_ACCOUNTS)[number];
 /** The index is the base + 3 × account + kind. */
 export const MEMORY_ACCOUNT_BYTES = gauge(

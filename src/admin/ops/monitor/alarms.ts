@@ -116,6 +116,9 @@ const ACCOUNT_CONTENTS: Readonly<Record<MemoryAccountName, string>> = {
   receipts: 'receipts that wait for a store',
   sinks: 'messages that wait for sinks',
   jobs: 'jobs',
+  queues: 'the queues of clean sessions',
+  bursts: 'bursts of QoS 0 messages',
+  held: 'messages that wait for retained or queued ones',
 };
 const MEMORY_REMEDY = 'Give the node more memory, add nodes, or lower the limits of connections and queues.';
 

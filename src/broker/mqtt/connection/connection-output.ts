@@ -8,6 +8,7 @@ import type { NodeLimits } from '../../config/limits.js';
 import type { ConnectBudget } from '../../transport/connect-budget.js';
 import type { ClientSocket } from '../../transport/transport.js';
 import type { Drops } from '../message/drops.js';
+import type { HeldMemory } from '../message/held-memory.js';
 import type { Lifetime } from '../message/message-content.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
@@ -38,6 +39,7 @@ export interface Io {
   readonly sender: Sender;
   readonly overflows: OverflowBudget;
   readonly ledger: MemoryLedger;
+  readonly heldMemory: HeldMemory;
   readonly connectBudget: ConnectBudget;
   readonly pressure: Backpressure;
   readonly workLimits: WorkLimits;
@@ -82,6 +84,7 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
     this.policy = policy;
   }
 
+  abstract readonly client: Reader['client'];
   abstract readonly account: TenantAccount | null;
   abstract onWritable(): void;
   /** Sends the messages that have waited for the socket or for a rate. */

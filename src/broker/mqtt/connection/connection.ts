@@ -138,7 +138,7 @@ export abstract class Connection
   /** The identity of the client's session. It is null before CONNACK, and once the connection is closed. */
   abstract get identity(): Identity | null;
   /** The names of the client, as far as they are known. */
-  abstract get client(): ClientName;
+  abstract override readonly client: ClientName;
   abstract onPublish(view: PublishView): void;
   abstract onAck(type: number, packetId: number, reasonCode: number, isFollowed: boolean): void;
   abstract onPingreq(): void;

@@ -3,7 +3,7 @@
  *
  * **Memory.** The node has `limits.burstBytesMax` for them. That amount shrinks in proportion as the queues of QoS 1 and 2
  * fill their own budget, and is given up when the node is short of memory. A thread may use what the other threads leave,
- * and always its equal share. At the limit, the longest overflows lose their newest messages.
+ * and always its equal share. At the limit, the longest overflows of the tenants that hold most lose their newest messages.
  *
  * **Time.** A reader loses its whole overflow when a message has waited there for ten seconds, or when the overflow has
  * not been empty for thirty. A lasting delay would throttle its QoS 1 and 2 messages, whose window waits in the same line.
@@ -12,12 +12,12 @@
  * second, so the messages that it gets are fresh.
  */
 
-import { assert } from '../../../common/base/assert.js';
 import { PRESSURE } from '../../../common/base/memory-pressure.js';
 import type { NodeLimits } from '../../config/limits.js';
 import { COPY_BYTES, CopyMemory, ENTRY_BYTES } from '../message/copy-memory.js';
 import type { Publication } from '../message/publication.js';
 import type { Remote } from '../peers/remote.js';
+import type { MemoryAccount } from '../thread/memory-ledger.js';
 import { type SharedUsage, SINGLE_THREAD } from './admission.js';
 import type { Backpressure } from './backpressure.js';
 import { Overflow, type Reader } from './overflow.js';
@@ -35,6 +35,7 @@ const LINK_SHARE = 1 / 4;
 const LINK_BYTES_MAX = 64 * 1024 * 1024;
 
 interface OverflowBudgetOptions {
+  readonly account: MemoryAccount;
   readonly limits: NodeLimits;
   readonly pressure: Backpressure;
   readonly remote: Remote | undefined;
@@ -44,13 +45,12 @@ interface OverflowBudgetOptions {
 export class OverflowBudget {
   /** Time is counted in ticks, so that a pause of this thread makes no reader seem slow. */
   ticks = 0;
-  /** The memory of the droppable messages in this thread's overflows. */
-  usedBytes = 0;
+  private readonly account: MemoryAccount;
   /** The bytes that this thread's links held beyond their limits at the last look. */
   private linkBytes = 0;
   /** The share of their budget that the queues of QoS 1 and 2 left free at the last tick. */
   private freeShare = 1;
-  private readonly copies = new CopyMemory();
+  private readonly copies: CopyMemory;
   /** The readers that have had an overflow since the last tick. */
   private readonly readers = new Set<Reader>();
   /** The slow readers, each with the last tick in which it was behind, and its number of drops at that time. */
@@ -60,11 +60,18 @@ export class OverflowBudget {
   private readonly remote: Remote | undefined;
   private readonly shared: SharedUsage;
 
-  constructor({ limits, pressure, remote, sharedUsage = SINGLE_THREAD }: OverflowBudgetOptions) {
+  constructor({ account, limits, pressure, remote, sharedUsage = SINGLE_THREAD }: OverflowBudgetOptions) {
+    this.account = account;
+    this.copies = new CopyMemory(account);
     this.limits = limits;
     this.pressure = pressure;
     this.remote = remote;
     this.shared = sharedUsage;
+  }
+
+  /** The memory of the droppable messages in this thread's overflows. */
+  get usedBytes(): number {
+    return this.account.bytes;
   }
 
   /** Returns whether a reader's overflow may grow, if there is memory for that. */
@@ -97,12 +104,14 @@ export class OverflowBudget {
   }
 
   /** Counts a message that has entered an overflow. A copy that several overflows hold is counted once. */
-  add(copy: Publication): void {
-    this.usedBytes += ENTRY_BYTES + (copy.overflowCount++ === 0 ? this.copies.count(copy, 1) : 0);
+  add(copy: Publication, tenant: string): void {
+    this.account.charge(tenant, ENTRY_BYTES);
+    if (copy.overflowCount++ === 0) this.copies.add(copy, tenant);
   }
 
-  remove(copy: Publication): void {
-    this.usedBytes += (--copy.overflowCount === 0 ? this.copies.count(copy, -1) : 0) - ENTRY_BYTES;
+  remove(copy: Publication, tenant: string): void {
+    this.account.charge(tenant, -ENTRY_BYTES);
+    if (--copy.overflowCount === 0) this.copies.remove(copy, tenant);
   }
 
   /** `freeShare` is the share of their budget that the queues of QoS 1 and 2 leave free. */
@@ -117,6 +126,7 @@ export class OverflowBudget {
       else if (this.isOverdue(reader.overflow)) this.shorten(reader, 0);
     }
     const bytesMax = this.bytesMax();
+    this.account.bytesMax = this.nodeBytesMax / this.shared.threads;
     this.reclaim(this.pressure.memoryPressure >= PRESSURE.SLOW_PUBLISHERS ? 0 : bytesMax);
     this.forgetRecovered();
   }
@@ -136,14 +146,23 @@ export class OverflowBudget {
     return Math.max(0, Math.max(nodeBytesMax / shared.threads, nodeBytesMax - othersBytes) - linkBytes);
   }
 
-  /** Shortens the longest overflows together, because a message that they share is freed only when all have dropped it. */
   private reclaim(targetBytes: number): void {
-    while (this.usedBytes > targetBytes) {
+    if (this.usedBytes <= targetBytes) return;
+    const byTenant = Map.groupBy(this.readers, ({ client }) => client.tenant);
+    this.account.cutTo(targetBytes, (tenant, bytesMax) =>
+      this.cut(tenant, byTenant.get(tenant) ?? [], bytesMax),
+    );
+  }
+
+  /** Shortens the longest overflows together, because a message that they share is freed only when all have dropped it. */
+  private cut(tenant: string, readers: readonly Reader[], bytesMax: number): void {
+    while (this.account.chargeOf(tenant) > bytesMax) {
       let longestBytes = 0;
-      for (const { overflow } of this.readers)
+      for (const { overflow } of readers)
         longestBytes = Math.max(longestBytes, overflow?.droppableBytes ?? 0);
-      assert(longestBytes > 0, 'only the messages in overflows are counted');
-      for (const reader of this.readers) this.shorten(reader, longestBytes * SHORTENED_SHARE);
+      // The tenant may still pay for a buffer in which another has copies.
+      if (longestBytes === 0) return;
+      for (const reader of readers) this.shorten(reader, longestBytes * SHORTENED_SHARE);
     }
   }
 

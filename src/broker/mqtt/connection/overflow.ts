@@ -1,11 +1,13 @@
 import { Fifo } from '../../../common/base/fifo.js';
 import { ENTRY_BYTES } from '../message/copy-memory.js';
 import type { Publication } from '../message/publication.js';
+import type { ClientName } from './client-log.js';
 import type { Receiver, Sender } from './sender.js';
 
 /** A connection as its overflow sees it. */
 export interface Reader extends Receiver {
   readonly io: { readonly sender: Sender };
+  readonly client: ClientName;
   overflow: Overflow | null;
   starved: boolean;
   readonly isBufferFull: boolean;
@@ -18,8 +20,8 @@ export interface Reader extends Receiver {
 /** The account of the droppable messages of all overflows (overflow-budget.ts). */
 interface Budget {
   readonly ticks: number;
-  add(copy: Publication): void;
-  remove(copy: Publication): void;
+  add(copy: Publication, tenant: string): void;
+  remove(copy: Publication, tenant: string): void;
 }
 
 interface Entry {
@@ -46,6 +48,7 @@ const COMMITTED = -1;
  */
 export class Overflow {
   readonly openedAtTick: number;
+  readonly tenant: string;
   droppableBytes = 0;
   committedBytes = 0;
   private readonly entries = new Fifo<Entry>();
@@ -56,6 +59,7 @@ export class Overflow {
     this.reader = reader;
     this.budget = budget;
     this.openedAtTick = budget.ticks;
+    this.tenant = reader.client.tenant!;
   }
 
   /** The number of ticks for which the oldest droppable message has waited. */
@@ -71,7 +75,7 @@ export class Overflow {
     const copy = publication.compactCopy();
     this.entries.push({ copy, qos: 0, packetId: 0, dup: 0, retain, ids, isShared, tick: this.budget.ticks });
     this.droppableBytes += bytesOf(copy);
-    this.budget.add(copy);
+    this.budget.add(copy, this.tenant);
     this.reader.starved = true;
   }
 
@@ -135,7 +139,7 @@ export class Overflow {
 
   private release(copy: Publication): void {
     this.droppableBytes -= bytesOf(copy);
-    this.budget.remove(copy);
+    this.budget.remove(copy, this.tenant);
   }
 }
 

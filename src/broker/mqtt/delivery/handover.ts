@@ -4,6 +4,7 @@ import { matches, overlaps } from '../../../common/topic/topic.js';
 import type { Publication } from '../message/publication.js';
 import { merge, type Subscription } from '../message/subscription.js';
 import { CopyBalance } from './copy-balance.js';
+import { HeldCopies, type HeldCopy } from './held-copies.js';
 import type { InboxQueue } from './inbox-queue.js';
 import { joinLine } from './line.js';
 import { subscriptionsTo } from './read-acl.js';
@@ -17,14 +18,6 @@ export type Effect = (done: () => void) => void;
 
 /** With more pairs of filters than this, an overlap is assumed, because the search would block the thread. */
 const PAIRS_MAX = 4096; // @tiny 0 2
-
-/** A live copy that waits for the end of the handover. */
-interface Held {
-  readonly publication: Publication;
-  readonly subscription: Subscription;
-  /** The subscription whose copy from the inbox this one replaces, or undefined if it replaces none. */
-  readonly counterpart: Subscription | undefined;
-}
 
 /**
  * Moves topics of a connected persistent session between its two paths. A message with QoS 1 or 2 reaches the session
@@ -57,8 +50,7 @@ export class Handover {
   private readonly store: Effect;
   /** The states of steps 1 and 2, of step 3, and of step 4. The end of the connection ends any of them. */
   private state: 'noting' | 'holding' | 'storing' | 'ended' = 'noting';
-  private readonly held: Held[] = [];
-  private heldBytes = 0;
+  private readonly held: HeldCopies;
   private readonly waiting: (() => void)[] = [];
 
   /** The shard's index must already have the new subscriptions. */
@@ -66,6 +58,7 @@ export class Handover {
     const { session } = queue;
     this.session = session;
     this.queue = queue;
+    this.held = new HeldCopies(session);
     this.balance = this.queue.copyBalance ??= new CopyBalance();
     this.replaced = replaced;
     this.store = store;
@@ -109,6 +102,7 @@ export class Handover {
 
   private leave(done: () => void): void {
     this.state = 'ended';
+    this.held.take();
     this.queue.handover = null;
     done();
     for (const proceed of this.waiting.splice(0)) proceed();
@@ -148,13 +142,18 @@ export class Handover {
     const stored = old.qos === 0 ? subscription : old;
     const counterpart = this.hasEqualCopy(subscription, topic, stored.ids) ? undefined : stored;
     if (old.qos === 0) this.send({ publication, subscription: old, counterpart });
-    else if (this.state !== 'noting') {
-      const { queueMessagesMax, queueBytesMax } = this.session.connection.policy.limits;
-      this.held.push({ publication: publication.compactCopy(), subscription, counterpart });
-      this.heldBytes += publication.costBytes;
-      if (this.held.length >= queueMessagesMax || this.heldBytes >= queueBytesMax) this.sendHeld();
-    }
+    else if (this.state !== 'noting') this.hold({ publication, subscription, counterpart });
     return true;
+  }
+
+  /** All held copies pass when they reach a bound. */
+  private hold(copy: HeldCopy): void {
+    const { held } = this;
+    const { queueMessagesMax, queueBytesMax } = this.session.connection.policy.limits;
+    const fits = held.count + 1 < queueMessagesMax && held.bytes + copy.publication.costBytes < queueBytesMax;
+    if (fits && held.add(copy)) return;
+    this.sendHeld();
+    this.send(copy);
   }
 
   /**
@@ -189,11 +188,10 @@ export class Handover {
   }
 
   private sendHeld(): void {
-    for (const held of this.held.splice(0)) this.send(held);
-    this.heldBytes = 0;
+    for (const held of this.held.take()) this.send(held);
   }
 
-  private send({ publication, subscription, counterpart }: Held): void {
+  private send({ publication, subscription, counterpart }: HeldCopy): void {
     if (counterpart !== undefined && !this.balance.admitsLive(publication, counterpart.ids)) return;
     joinLine(this.session, publication, subscription, 0);
   }

@@ -12,6 +12,7 @@ import { NONE } from '../message/receivers.js';
 import type { Subscription } from '../message/subscription.js';
 import { LINE } from '../thread/work-limit.js';
 import { CopyBalance } from './copy-balance.js';
+import { HeldCopies, type HeldCopy } from './held-copies.js';
 import type { InboxQueue } from './inbox-queue.js';
 import { changeQos0Mode, markQueueEnd } from './inbox-requests.js';
 import { joinLine } from './line.js';
@@ -24,11 +25,6 @@ const CAUGHT_UP_MESSAGES = 1024; // @tiny 4 64
 const LATE_BYTES_MAX = 4 * 1024 * 1024;
 /** The flushes of a leaving session wait this long together. Its next connection waits twice as long. */
 const LEAVING_MS_MAX = TIMINGS.refuseAfterMs / 2;
-
-interface Held {
-  readonly publication: Publication;
-  readonly subscription: Subscription;
-}
 
 /**
  * | state | live copies are | copies from the inbox are | next states |
@@ -104,16 +100,16 @@ export class Qos0Paths {
   private readonly firstOwnSeq: number;
   /** The mode that the inbox has, or is about to get. */
   private mode: Qos0Mode;
-  private held: Held[] = [];
+  private readonly held: HeldCopies;
   /** Continues the SUBSCRIBE or UNSUBSCRIBE that waits for the end of the return. */
   private delayedChange: (() => void) | null = null;
   private changesDueMs = Number.POSITIVE_INFINITY;
-  private heldBytes = 0;
 
   constructor(queue: InboxQueue, mode: Qos0Mode, firstOwnSeq: number) {
     this.firstOwnSeq = firstOwnSeq;
     this.queue = queue;
     this.session = queue.session;
+    this.held = new HeldCopies(queue.session);
     this.mode = mode;
   }
 
@@ -124,7 +120,7 @@ export class Qos0Paths {
 
   /** True while the session has left its connection, and has copies that the inbox may lack. */
   get hasLateCopies(): boolean {
-    return this.state.name === 'leaving' && (this.held.length > 0 || this.state.isStoring);
+    return this.state.name === 'leaving' && (this.held.count > 0 || this.state.isStoring);
   }
 
   private get returning(): Returning {
@@ -142,11 +138,10 @@ export class Qos0Paths {
     const discards = this.state.name === 'catching-up' || this.state.name === 'noting';
     if (discards && subscription.group === null) return true;
     const bytesMax = session.ended ? LATE_BYTES_MAX : session.connection.policy.limits.queueBytesMax;
-    if (this.heldBytes >= bytesMax) session.connection.dropQos0(publication);
-    else {
-      this.held.push({ publication: publication.compactCopy(), subscription });
-      this.heldBytes += publication.costBytes;
-    }
+    const counterpart = subscription.group === null ? subscription : undefined;
+    if (this.held.bytes < bytesMax && this.held.add({ publication, subscription, counterpart })) return true;
+    session.connection.dropQos0(publication);
+    if (counterpart !== undefined) session.onMissed(publication);
     return true;
   }
 
@@ -162,17 +157,6 @@ export class Qos0Paths {
     if (!isReturning(state) || seq < this.firstOwnSeq) return false;
     state.lag.setBlocked(false, session.turns.monotonicMs());
     return !state.lag.admits(publishedAtMs, session.turns.clusterMs());
-  }
-
-  /** Removes the held copies, and returns those that the inbox has not sent. */
-  private takeHeld(balance: CopyBalance | undefined): Held[] {
-    const { held } = this;
-    this.held = [];
-    this.heldBytes = 0;
-    return held.filter(
-      ({ publication, subscription: { group, ids } }) =>
-        group !== null || balance?.admitsLive(publication, ids) !== false,
-    );
   }
 
   // -- Returning -----------------------------------------------------------------------------------------------
@@ -220,8 +204,7 @@ export class Qos0Paths {
     assert(this.mode === QOS0_MODE.QUEUED, 'live copies are discarded only while the inbox has them too');
     returning.name = 'catching-up';
     returning.balance = new CopyBalance();
-    this.held = this.held.filter(({ subscription }) => subscription.group !== null);
-    this.heldBytes = this.held.reduce((bytes, { publication }) => bytes + publication.costBytes, 0);
+    this.held.take(({ counterpart }) => counterpart !== undefined);
     this.whenSent(lastSeq, () =>
       markQueueEnd(queue, end => {
         if (this.session.ended) return;
@@ -268,7 +251,7 @@ export class Qos0Paths {
     );
     this.state = LIVE;
     if (lag.isSlow) session.io.overflows.markSlow(session.connection);
-    for (const { publication, subscription } of this.takeHeld(balance))
+    for (const { publication, subscription } of unsentOf(this.held.take(), balance))
       joinLine(session, publication, subscription, 0);
     this.followSetting();
     this.releaseChanges();
@@ -325,13 +308,11 @@ export class Qos0Paths {
     const subscriptions = session.subscriptions.where(({ group }) => group === null);
     const keeps = this.mode === QOS0_MODE.LIVE && persists && subscriptions.length > 0;
     const balance = isReturning(state) ? state.balance : undefined;
-    const isQueued = ({ subscription }: Held) =>
-      subscription.group === null && (keeps || this.mode === QOS0_MODE.QUEUED);
-    this.held = held.filter(one => !isQueued(one));
-    session.drops.count('session_gone', this.takeHeld(balance).length);
+    const isQueued = keeps || this.mode === QOS0_MODE.QUEUED;
+    const lost = held.take(({ counterpart }) => counterpart === undefined || !isQueued);
+    session.drops.count('session_gone', unsentOf(lost, balance).length);
     this.state = LEFT;
-    if (!keeps) return;
-    this.held = held.filter(isQueued);
+    if (!keeps) return void held.take();
     const untilMs = session.turns.monotonicMs() + LEAVING_MS_MAX;
     this.state = { name: 'leaving', balance, untilMs, isStoring: false, deferred: [] };
     session.io.counters.values[LEAVING_SESSIONS]! += 1;
@@ -358,7 +339,7 @@ export class Qos0Paths {
   private storeLate(comparedSeq: number | undefined, firstSeq: number | undefined): void {
     const { session, state } = this;
     assert(state.name === 'leaving', 'the late copies are stored once');
-    const entries = this.takeHeld(state.balance).map(entryOf);
+    const entries = unsentOf(this.held.take(), state.balance).map(entryOf);
     const done = (nextSeq?: number) => {
       if (nextSeq === undefined) session.drops.count('store_unavailable', entries.length, session.identity);
       this.state = LEFT;
@@ -377,6 +358,14 @@ export class Qos0Paths {
     this.state.deferred.push(proceed);
     return true;
   }
+}
+
+/** Returns the held copies that the inbox has not sent. */
+function unsentOf(held: readonly HeldCopy[], balance: CopyBalance | undefined): HeldCopy[] {
+  return held.filter(
+    ({ publication, counterpart }) =>
+      counterpart === undefined || balance?.admitsLive(publication, counterpart.ids) !== false,
+  );
 }
 
 function isReturning(state: State): state is Returning {
@@ -406,7 +395,7 @@ function keepInIndex(session: QueueOwner, subscriptions: readonly Subscription[]
   };
 }
 
-function entryOf({ publication, subscription: { retainAsPublished, ids } }: Held): Uint8Array {
+function entryOf({ publication, subscription: { retainAsPublished, ids } }: HeldCopy): Uint8Array {
   const writer = writeTargetPart(
     new ByteWriter(128),
     0,

@@ -153,7 +153,6 @@ export class SendQueue {
   onPassed(batch: QueuedBatch, count: number, costBytes: number): void {
     this.count -= count;
     this.bytes -= costBytes;
-    this.budget?.removeParts(count);
     if (batch.count === 0) this.dropOldest();
     else if (this.budget !== null) this.takenAtTick = this.budget.ticks;
   }

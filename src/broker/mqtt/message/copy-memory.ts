@@ -1,3 +1,4 @@
+import type { MemoryAccount } from '../thread/memory-ledger.js';
 import { costOf } from './message-content.js';
 import type { PacketCopy } from './packet-copy.js';
 import type { Publication } from './publication.js';
@@ -19,18 +20,28 @@ export function packetMemoryMax({ costBytes, count }: Publication): number {
   return 2 * costBytes + count * (ENTRY_BYTES + MESSAGE_BYTES);
 }
 
-/** Measures the memory of the compact copies that queues hold. A buffer that copies share is counted whole, and once. */
+/** Charges an account for the compact copies that queues hold. A buffer that copies share is counted whole, and once. */
 export class CopyMemory {
-  /** The number of copies in each buffer. */
-  private readonly buffers = new Map<ArrayBufferLike, number>();
+  private readonly account: MemoryAccount;
+  /** The number of copies in each buffer, and the tenant of the first, which pays for it. */
+  private readonly buffers = new Map<ArrayBufferLike, { count: number; readonly tenant: string }>();
 
-  /** Adds or removes a copy, and returns the change of the memory in bytes. */
-  count({ buffer: { buffer }, topicBytes }: Publication, change: 1 | -1): number {
-    const before = this.buffers.get(buffer) ?? 0;
-    const after = before + change;
-    if (after === 0) this.buffers.delete(buffer);
-    else this.buffers.set(buffer, after);
-    const bufferBytes = before === 0 || after === 0 ? buffer.byteLength : 0;
-    return change * (COPY_BYTES + costOf(topicBytes.length + bufferBytes));
+  constructor(account: MemoryAccount) {
+    this.account = account;
+  }
+
+  add({ buffer: { buffer }, topicBytes }: Publication, tenant: string): void {
+    const users = this.buffers.get(buffer);
+    if (users === undefined) this.buffers.set(buffer, { count: 1, tenant });
+    else users.count++;
+    this.account.charge(tenant, COPY_BYTES + costOf(topicBytes.length) + (users ? 0 : buffer.byteLength));
+  }
+
+  remove({ buffer: { buffer }, topicBytes }: Publication, tenant: string): void {
+    const users = this.buffers.get(buffer)!;
+    this.account.charge(tenant, -COPY_BYTES - costOf(topicBytes.length));
+    if (--users.count > 0) return;
+    this.buffers.delete(buffer);
+    this.account.charge(users.tenant, -buffer.byteLength);
   }
 }

@@ -332,12 +332,16 @@ export class Forecaster {
   }
 
   /** Returns undefined if the queue of a clean session would simply take the copy. */
-  private inMemory({ session: { connection }, waiting }: MemoryQueue, rivals: number): Forecast | undefined {
+  private inMemory(
+    { session: { connection, tenant }, waiting }: MemoryQueue,
+    rivals: number,
+  ): Forecast | undefined {
     const bytes = costOf(this.topicBytes.length + this.probe.payloadBytes);
     const queue = this.queueForecast()!;
     const hasBudget = connection.policy.limits.connectedQueuesBytesMax > 0;
     if (!hasBudget || queue.reachesStrictLimit(rivals, bytes)) return queue.take(bytes, rivals);
-    return this.shard.sessions.memoryQueues.budget.wouldAdmit(waiting, bytes) ? undefined : queue.refusal();
+    const { budget } = this.shard.sessions.memoryQueues;
+    return budget.wouldAdmit(tenant.name, waiting, bytes) ? undefined : queue.refusal();
   }
 
   /** Returns undefined if neither a store nor this thread knows the client's queue. */

@@ -27,7 +27,8 @@ interface Held {
  * subscriptions wait behind them, so that the session's messages keep their order. Shared subscriptions never wait.
  *
  * When the retained messages wait for acknowledgements, QoS 0 messages pass. The others need the same acknowledgements,
- * and so stay behind. All pass when their SUBSCRIBE is overdue, or when they would outgrow the session's buffer or queue.
+ * and so stay behind. All pass when their SUBSCRIBE is overdue, or when they would outgrow the session's buffer or queue, or
+ * the thread's account.
  */
 export class HeldMessages {
   private readonly session: OrderedSession;
@@ -66,13 +67,16 @@ export class HeldMessages {
     if (!isBehind && !(qos === 0 ? holdsAll(request) : holdsAcknowledged(request))) return false;
     const bytes = publication.costBytes;
     const mayQueue = qos === 0 || this.session.queue.hasSpareCapacity(this.bytes + bytes, this.queuedCount);
-    if (!mayQueue || !this.fits(this.bytes + bytes)) {
+    const { io, tenant } = this.session;
+    const copy =
+      mayQueue && this.fits(this.bytes + bytes) ? io.heldMemory.hold(publication, tenant.name) : null;
+    if (copy === null) {
       this.expire(Number.POSITIVE_INFINITY);
       this.sendDue();
       return false;
     }
     if (qos > 0) this.queuedCount++;
-    this.add({ request, qos, bytes, copy: { publication: publication.compactCopy(), subscription } });
+    this.add({ request, qos, bytes, copy: { publication: copy, subscription } });
     return true;
   }
 
@@ -176,6 +180,7 @@ export class HeldMessages {
       return;
     }
     if (qos > 0) this.queuedCount--;
+    session.io.heldMemory.release(copy.publication, session.tenant.name);
     if (session.ended) session.io.drops.count('session_gone');
     else if (qos === 0) sendHeldQos0(session, copy.publication, copy.subscription);
     else session.queue.offer(copy.publication, copy.subscription, qos);

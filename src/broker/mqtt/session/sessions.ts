@@ -91,7 +91,7 @@ export class ShardSessions extends SessionIndex<Session> {
     this.clientIds = parts.clientIds;
     this.stored = parts.stored;
     this.keys = parts.keys;
-    const budget = new QueueBudget(io.limits, io.counters, parts.sharedUsage);
+    const budget = new QueueBudget(io.limits, io.counters, io.ledger.accounts.queues, parts.sharedUsage);
     this.memoryQueues = { budget, moves: new GroupMoves(io, budget) };
     this.inboxQueues = new InboxQueues(io.turns, io.pressure);
     this.statuses = parts.statuses;

@@ -1,11 +1,13 @@
 /**
- * Bounds the memory that the tenants of an mqtt thread share, and that no setting limits. Each use has an *account* with a
- * share of the thread's memory and a charge for each tenant. The tenant that holds most yields first, in one of two ways:
+ * Bounds the memory that the tenants of an mqtt thread share. Each use has an *account* with a share of the thread's memory
+ * and a charge for each tenant. The tenant that holds most yields first, in one of two ways:
  *
  * | the account holds | its owner | a tenant |
  * | --- | --- | --- |
  * | what may be given up | sets `free`, and charges without asking | may fill it. Above the limit, the largest charges are cut to one level |
  * | what must be kept | asks `admits` or `bytesMaxFor` first | leaves more free than it takes, so a smaller one always finds room |
+ *
+ * If a setting limits an account, its owner sets `bytesMax`, and may call `cutTo` in place of setting `free`.
  */
 
 import { PRESSURE } from '../../../common/base/memory-pressure.js';
@@ -17,13 +19,16 @@ import {
 } from '../../../common/base/metrics.js';
 
 /** An account that cannot free memory has a larger share, because one holder gets at most a third of it. */
-const SHARES: Readonly<Record<MemoryAccountName, number>> = {
+const SHARES: Readonly<Record<MemoryAccountName, number | 'setting'>> = {
   conflation: 1 / 16,
   missed: 1 / 32,
   qos0_inserts: 1 / 16,
   receipts: 1 / 16,
   sinks: 1 / 8,
   jobs: 1 / 8,
+  queues: 'setting',
+  bursts: 'setting',
+  held: 'setting',
 };
 /** Much of an account is on the thread's JavaScript heap, which does not grow with the machine. */
 const THREAD_BYTES_MAX = 2 * 2 ** 30;
@@ -85,22 +90,27 @@ export class MemoryAccount {
   trim(): void {
     const { bytes, free } = this;
     if (bytes <= this.bytesMax || free === null) return;
-    const level = levelOf([...this.charges.values()], this.bytesMax * FREED_TO_SHARE);
-    for (const [tenant, charge] of [...this.charges]) if (charge > level) free(tenant, level);
+    this.cutTo(this.bytesMax * FREED_TO_SHARE, free);
     this.lackedBytes += Math.max(0, bytes - this.bytes);
   }
-}
 
-/** Returns the highest level to which the charges can be cut so that their sum is at most `bytesMax`. */
-function levelOf(charges: number[], bytesMax: number): number {
-  let leftBytes = bytesMax;
-  let count = charges.length;
-  for (const charge of charges.sort((one, other) => one - other)) {
-    if (charge * count > leftBytes) break;
-    leftBytes -= charge;
-    count--;
+  /** Calls `free` for each tenant above the level at which the account would hold `targetBytes`. */
+  cutTo(targetBytes: number, free: (tenant: string, bytesMax: number) => void): void {
+    const level = this.levelFor(targetBytes);
+    for (const [tenant, charge] of [...this.charges]) if (charge > level) free(tenant, level);
   }
-  return leftBytes / count;
+
+  /** Returns the highest level to which the charges can be cut so that their sum is at most `targetBytes`. */
+  levelFor(targetBytes: number): number {
+    let leftBytes = targetBytes;
+    let count = this.charges.size;
+    for (const charge of Float64Array.from(this.charges.values()).sort()) {
+      if (charge * count > leftBytes) return leftBytes / count;
+      leftBytes -= charge;
+      count--;
+    }
+    return Number.POSITIVE_INFINITY;
+  }
 }
 
 export class MemoryLedger {
@@ -115,7 +125,7 @@ export class MemoryLedger {
     this.counters = counters;
     this.memoryBytes = Math.min(memoryBytes, THREAD_BYTES_MAX);
     this.accounts = Object.fromEntries(
-      MEMORY_ACCOUNTS.map(name => [name, new MemoryAccount(this.memoryBytes * SHARES[name])]),
+      MEMORY_ACCOUNTS.map(name => [name, new MemoryAccount(shareOf(name, this.memoryBytes) ?? 0)]),
     ) as MemoryLedger['accounts'];
   }
 
@@ -127,7 +137,7 @@ export class MemoryLedger {
     MEMORY_ACCOUNTS.forEach((name, index) => {
       const account = this.accounts[name];
       const at = MEMORY_ACCOUNT_BYTES + 3 * index;
-      account.bytesMax = memoryBytes * SHARES[name];
+      account.bytesMax = shareOf(name, memoryBytes) ?? account.bytesMax;
       account.trim();
       values[at] = account.bytes;
       values[at + 1] = account.bytesMax;
@@ -137,4 +147,9 @@ export class MemoryLedger {
       account.lackedBytes = 0;
     });
   }
+}
+
+function shareOf(name: MemoryAccountName, memoryBytes: number): number | undefined {
+  const share = SHARES[name];
+  return share === 'setting' ? undefined : memoryBytes * share;
 }

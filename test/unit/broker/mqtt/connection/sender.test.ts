@@ -16,6 +16,7 @@ class Client extends Sink implements Receiver {
   readonly version: 3 | 4 | 5;
   packetBytesMax = 0xffff_ffff;
   aliases: Map<string, number> | null = null;
+  onCrossing = () => {};
   aliasMax = 0;
 
   constructor(version: 3 | 4 | 5) {

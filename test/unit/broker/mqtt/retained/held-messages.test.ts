@@ -16,7 +16,8 @@ it('queued messages do not wait behind a live message for a SUBSCRIBE that they 
   const held = new HeldMessages({
     storedQueue: { handover: null, sendOvertaken, pump() {} },
     connection: { policy: { limits: { connectionBufferBytesMax: 2 ** 20 } } },
-    io: { pressure: { mayReadAhead: true } },
+    io: { pressure: { mayReadAhead: true }, heldMemory: { hold: (copy: Publication) => copy } },
+    tenant: { name: 'default' },
   });
   const [first, later] = [startOf(1, 'a/+', 1), startOf(2, 'a/#', 3)];
   for (const start of [first, later]) held.expect(start);

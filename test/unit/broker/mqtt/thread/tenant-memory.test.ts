@@ -6,6 +6,7 @@ import { DROP, EVENTS_LOST, type MemoryAccountName } from '../../../../../src/co
 import { acceptAll } from '../../../../../src/common/plugin/plugin.js';
 import { Broker, type BrokerOptions } from '../../../../support/unit/broker/mqtt/harness.js';
 import { runLinks, SlowClient } from '../../../../support/unit/broker/mqtt/slow-link.js';
+import type { TestClient } from '../../../../support/unit/broker/mqtt/test-client.js';
 
 const KIB = 1024;
 const STORED = { clientId: 'backend', clean: false, expiry: 600 };
@@ -89,6 +90,70 @@ it("the deletions that one tenant's viewers have missed leave room for those of 
   const [isQuietConnected, ...others] = recover([quiet, ...loud]);
   expect([isQuietConnected, others.includes(false)]).toEqual([true, true]);
   expect(quiet.state.get('v/gone')).toBe('');
+});
+
+/** Returns a subscriber that neither reads nor acknowledges yet. */
+function blocked(username: string, qos: 0 | 1): TestClient {
+  const client = broker.connect({ username });
+  client.subscribe('t', { qos });
+  client.socket.stalled = qos === 0;
+  return client;
+}
+
+function send(username: string, count: number, qos: 0 | 1): void {
+  const publisher = broker.connect({ username });
+  for (const at of range(count)) publisher.publish('t', `${at}`.padEnd(10 * KIB), { qos });
+}
+
+it.each([
+  ['has just fallen behind', 0],
+  ['has stopped reading', 2500],
+])("the queue of a small tenant's client that %s takes room from the largest tenant", (_, stalledMs) => {
+  start({ limits: { connectedQueuesBytesMax: 1024 * KIB, inflightOutboundMax: 1 } });
+  const [quiet] = [blocked('quiet', 1), blocked('loud', 1)];
+  send('quiet', 5, 1);
+  broker.advance(100);
+  send('loud', 150, 1);
+  broker.advance(stalledMs);
+  send('quiet', 20, 1);
+  broker.advance(100);
+  expectWithinLimit('queues');
+  expect(quiet.receive().map(Number)).toEqual([...range(5), ...range(20)]);
+});
+
+it("a small tenant's overflow stays, although it is longer than each of a large tenant's", () => {
+  start({ limits: { burstBytesMax: 1024 * KIB, connectionBufferBytesMax: 16 * KIB } });
+  const quiet = blocked('quiet', 0);
+  send('quiet', 30, 0);
+  const publisher = broker.connect({ username: 'loud' });
+  for (const at of range(10)) {
+    const client = broker.connect({ username: 'loud' });
+    client.subscribe(`own/${at}`);
+    client.socket.stalled = true;
+    for (const _ of range(15)) publisher.publish(`own/${at}`, ''.padEnd(10 * KIB));
+  }
+  broker.advance(100);
+  expectWithinLimit('bursts');
+  quiet.socket.drain();
+  broker.pump();
+  expect(quiet.receive().map(Number)).toEqual(range(30));
+});
+
+it("the messages that one tenant holds behind its retained ones leave room for another tenant's", () => {
+  start({ limits: { connectedQueuesBytesMax: 512 * KIB } });
+  for (const username of ['loud', 'quiet']) broker.connect({ username }).publish('t', '-1', { retain: true });
+  broker.hold(broker.storePeer);
+  const [loud, quiet] = ['loud', 'quiet'].map(username => broker.connect({ username }));
+  for (const client of [loud, quiet]) client.subscribe('t');
+  send('loud', 20, 0);
+  send('quiet', 5, 0);
+  expectWithinLimit('held');
+  send('loud', 20, 0);
+  expect(loud.receive()).toHaveLength(40);
+  broker.release(broker.storePeer);
+  broker.pump();
+  expect(quiet.receive().map(Number)).toEqual([-1, ...range(5)]);
+  expect(broker.shards[0]!.io.ledger.accounts.held.bytes).toBe(0);
 });
 
 it('the QoS 0 messages of a small tenant displace the newest of a large one on their way to the store', () => {

@@ -44,8 +44,8 @@ export interface Debt {
   readonly sinceMs: number;
   /** False if the newest is a deletion, or would have been sent at QoS 2. */
   readonly mayLoseName: boolean;
-  /** The filter for which a lookup had found them. It is undefined for live messages. */
-  readonly lookedUpFor: string | undefined;
+  /** The filters for which lookups had found them. It is undefined if one was a live message. */
+  readonly lookedUpFor: ReadonlySet<string> | undefined;
   /**
    * True if this thread has dropped nothing, and only suspects that the client lacks a value of QoS 0 or a deletion from
    * `sinceMs` on. Other values come through the queue. A deletion is sent only if the name may not be lost.
@@ -104,12 +104,13 @@ export class OwedTopics {
     const arrival = publication.numberArrival();
     const old = this.named.get(topic);
     const isOnce = qos === 2 && ordinarySubscriptionsTo(this.session, topic).some(one => one.qos === 2);
+    const isLive = lookedUpFor === undefined || (old?.isSuspicion === false && old.lookedUpFor === undefined);
     const debt = {
       ...(old !== undefined && old.arrival > arrival
         ? old
         : { arrival, qos, mayLoseName: payloadBytes > 0 && !isOnce }),
       sinceMs: Math.min(publishedAtMs, old?.sinceMs ?? NEVER),
-      lookedUpFor: old === undefined || old.lookedUpFor === lookedUpFor ? lookedUpFor : undefined,
+      lookedUpFor: isLive ? undefined : new Set(old?.lookedUpFor).add(lookedUpFor),
       isSuspicion: false,
     };
     this.add(topic, debt);

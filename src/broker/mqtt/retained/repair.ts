@@ -154,7 +154,7 @@ export class Repair extends OwedTopics {
     const isOwn = value.origin !== null && decodeOrigin(value.origin).clientId === session.clientId;
     const readable = ordinarySubscriptionsTo(session, topic).filter(
       one =>
-        (debt.lookedUpFor ?? one.filter) === one.filter &&
+        debt.lookedUpFor?.has(one.filter) !== false &&
         !(one.noLocal && isOwn && debt.lookedUpFor === undefined) &&
         session.readAcl?.allows(one, topic) !== false &&
         (debt.isSuspicion || !session.conflated?.supersedes(one, value)),

@@ -61,6 +61,8 @@ export class MixedClient implements SocketHandler {
   private readonly live = new Set<number>();
   /** The id of the last of them, by topic, published QoS and delivered QoS. */
   private readonly lastLive = new Map<string, number>();
+  /** The topics on which a message has arrived at QoS 1 or 2 since the last retained one at QoS 0. */
+  private readonly queuedTopics = new Set<string>();
   /** The highest id that has arrived, by topic. */
   private readonly newest = new Map<string, number>();
 
@@ -250,7 +252,12 @@ export class MixedClient implements SocketHandler {
       this.fail(`foreign: ${this.name} ${got}`);
     this.received.add(message.id);
     if (message.isOrdered) this.newest.set(topic, Math.max(message.id, this.newest.get(topic) ?? 0));
+    if (qos > 0) this.queuedTopics.add(topic);
     if (!this.options.isExact || !message.isOrdered || retain || dup) return;
+    // A retained message at QoS 0 comes again behind the queued messages that it has overtaken.
+    const mayRepeat = message.qos === 0 && message.isRetained && this.live.has(message.id);
+    if (mayRepeat && this.queuedTopics.delete(topic)) return;
+    if (message.qos === 0 && message.isRetained) this.queuedTopics.delete(topic);
     if (this.live.has(message.id)) this.fail(`twice: ${this.name} ${got}`);
     this.live.add(message.id);
     const line = `${topic} ${message.qos} ${qos}`;

@@ -1,5 +1,6 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
-import { hashBytes, hashKeys } from '../topic/hash.js';
+import { hashBytes, hashKeys, mix } from '../topic/hash.js';
+import type { MessageHead } from './message.js';
 import { readCursors } from './subscription.js';
 
 /**
@@ -34,28 +35,34 @@ export interface Missed {
   readonly publishedAtMs: number;
   /** The sequence number of a displaced message, which may have been pushed before. It is 0 for a refused one. */
   readonly seq: number;
-  /** The result of `hashOfMissed` for its payload. */
+  /** The result of `hashOfMissed`. */
   readonly hash: number;
   readonly isDeletion: boolean;
+  /** True for the message of a lookup, which the client may also have got live. */
+  readonly isLookedUp: boolean;
 }
 
-const PAYLOAD_KEYS = hashKeys(0);
+const IS_DELETION = 1;
+const IS_LOOKED_UP = 2;
+const CONTENT_KEYS = hashKeys(0);
 
-export function hashOfMissed(bytes: Uint8Array, start: number, end: number): number {
-  return hashBytes(PAYLOAD_KEYS, bytes, start, end) >>> 0;
+type Content = Pick<MessageHead, 'propertiesStart' | 'propertiesEnd' | 'payloadStart' | 'payloadEnd'>;
+
+/** Tells the messages of one topic and one millisecond apart. `at` has the offsets in the two buffers. */
+export function hashOfMissed(properties: Uint8Array, payload: Uint8Array, at: Content): number {
+  const ofProperties = hashBytes(CONTENT_KEYS, properties, at.propertiesStart, at.propertiesEnd);
+  return (mix(ofProperties) ^ hashBytes(CONTENT_KEYS, payload, at.payloadStart, at.payloadEnd)) >>> 0;
 }
 
 export function writeMissed(writer: ByteWriter, missed: Missed): ByteWriter {
-  return writer.u53(missed.publishedAtMs).u53(missed.seq).u32(missed.hash).u8(Number(missed.isDeletion));
+  const flags = (missed.isDeletion ? IS_DELETION : 0) | (missed.isLookedUp ? IS_LOOKED_UP : 0);
+  return writer.u53(missed.publishedAtMs).u53(missed.seq).u32(missed.hash).u8(flags);
 }
 
 export function readMissed(reader: ByteReader): Missed {
-  return {
-    publishedAtMs: reader.u53(),
-    seq: reader.u53(),
-    hash: reader.u32(),
-    isDeletion: reader.u8() === 1,
-  };
+  const [publishedAtMs, seq, hash, flags] = [reader.u53(), reader.u53(), reader.u32(), reader.u8()];
+  const [isDeletion, isLookedUp] = [(flags & IS_DELETION) !== 0, (flags & IS_LOOKED_UP) !== 0];
+  return { publishedAtMs, seq, hash, isDeletion, isLookedUp };
 }
 
 /** What a stored queue owes its session. */

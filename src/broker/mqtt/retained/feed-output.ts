@@ -45,6 +45,8 @@ export abstract class FeedOutput {
    * inbox may drop one, which the feed learns only through `awaitQueue`.
    */
   protected readonly inInbox = new Map<string, Start[]>();
+  /** The number of the feed's messages on each topic that wait in a transient session's queue. */
+  private readonly inMemory = new Map<string, number>();
   /** The starts of the subscriptions that may have messages in a transient session's queue. */
   private starts: WeakMap<Subscription, Start> | null = null;
 
@@ -155,9 +157,23 @@ export abstract class FeedOutput {
           'a stored queue gets its retained messages from the inbox',
         );
         (this.starts ??= new WeakMap()).set(subscription, start);
+        if (!session.queue.canSendNow(qos)) this.countQueued(publication, 1);
         session.queue.offerRetained(publication, subscription, qos);
       }
     }
+  }
+
+  /** Must be called when a message of a lookup enters or leaves a transient session's queue. */
+  countQueued({ topicBytes }: Publication, change: 1 | -1): void {
+    const topic = topicBytes.toString('utf8');
+    const count = (this.inMemory.get(topic) ?? 0) + change;
+    if (count > 0) this.inMemory.set(topic, count);
+    else this.inMemory.delete(topic);
+  }
+
+  /** The topics of the feed's messages that wait in the session's queue. */
+  protected get queuedTopics(): ReadonlyMap<string, unknown> {
+    return this.session.queue.isStored ? this.inInbox : this.inMemory;
   }
 
   private insert(publication: Publication, start: Start, qos: number): void {
@@ -177,6 +193,7 @@ export abstract class FeedOutput {
   /** Returns whether a message from a transient session's queue should still be sent with the flag `retain`. */
   shouldSendQueued(publication: Publication, retain: number, subscription: Subscription): boolean {
     if (!isLookedUp(publication, retain)) return true;
+    this.countQueued(publication, -1);
     return !this.isSuperseded(publication, this.starts?.get(subscription));
   }
 

@@ -34,6 +34,8 @@ import type { OrderedSession } from './output-order.js';
 
 /** The approximate memory of an entry, without its topic. */
 const ENTRY_BYTES = 128;
+/** A note this far behind a time rules out all messages of that millisecond. */
+const WHOLE_MS = 0.5;
 const NEVER = Number.POSITIVE_INFINITY;
 
 /** The dropped messages of one topic. A further drop replaces the object. */
@@ -78,6 +80,8 @@ export class OwedTopics {
   private settledMs: Map<string, number> | null = null;
   /** A message up to this time may have been sent at QoS 2, although `settledMs` lacks it. */
   private qos2SentMs = NEVER;
+  /** The same for the messages of lookups since then. */
+  private foundSentMs = 0;
   /** The messages that the stored queue has dropped, and that no lookup has brought yet. They count as settled bytes. */
   private readonly missed = new Map<string, Missed>();
   private readonly account: MemoryAccount;
@@ -189,15 +193,18 @@ export class OwedTopics {
     const isState = isFound || publication.retain;
     if (this.settledMs === null || (isState && qos < 2)) return;
     const { publishedAtMs } = publication;
-    if (!this.noteSettled(topic, publishedAtMs) && isState)
-      this.qos2SentMs = Math.max(this.qos2SentMs, publishedAtMs);
+    // Nothing can stand in for the note of a message without RETAIN, so half of the room is kept for those.
+    const bytesMax = isState ? this.bytesMax / 2 : this.bytesMax;
+    if (this.noteSettled(topic, publishedAtMs + (isFound ? WHOLE_MS : 0), bytesMax) || !isState) return;
+    this.qos2SentMs = Math.max(this.qos2SentMs, publishedAtMs);
+    if (isFound) this.foundSentMs = Math.max(this.foundSentMs, publishedAtMs);
   }
 
   /** Returns false if there is no room for the note. */
-  private noteSettled(topic: string, untilMs: number): boolean {
+  private noteSettled(topic: string, untilMs: number, bytesMax: number): boolean {
     const earlierMs = this.settledMs!.get(topic);
     if (earlierMs === undefined) {
-      if (this.settledBytes + bytesOf(topic) > this.bytesMax) return false;
+      if (this.settledBytes + bytesOf(topic) > bytesMax) return false;
       this.charge(0, bytesOf(topic));
     }
     this.settledMs!.set(topic, Math.max(untilMs, earlierMs ?? 0));
@@ -219,24 +226,27 @@ export class OwedTopics {
     if (qos < 2 || publishedAtMs > Math.max(settledMs, this.qos2SentMs)) return true;
     if (missed === undefined) return false;
     const isDelivered = this.isDelivered(missed, nameOf(found));
-    this.isIncomplete ||= isDelivered === undefined && settledMs === 0;
+    this.isIncomplete ||= isDelivered === undefined && settledMs < publishedAtMs;
     return isDelivered === false;
   }
 
   private missedOf(found: Publication): Missed | undefined {
     const missed = this.missed.get(nameOf(found));
-    const { publishedAtMs, buffer, payloadStart, payloadEnd } = found;
+    const { publishedAtMs, properties, buffer } = found;
     const isSame =
-      missed?.publishedAtMs === publishedAtMs &&
-      missed.hash === hashOfMissed(buffer, payloadStart, payloadEnd);
+      missed?.publishedAtMs === publishedAtMs && missed.hash === hashOfMissed(properties, buffer, found);
     return isSame ? missed : undefined;
   }
 
   /** Returns whether the client gets a message that the stored queue has dropped, or undefined if that is unknown. */
-  private isDelivered({ seq }: Missed, topic: string): boolean | undefined {
+  private isDelivered(missed: Missed, topic: string): boolean | undefined {
     const { session } = this;
+    const { seq, publishedAtMs } = missed;
     // The queue may have taken the copy of another subscription.
     if (copiesOf(ordinarySubscriptionsTo(session, topic)).length > 1) return undefined;
+    // A message that was published during a lookup is queued twice.
+    if (missed.isLookedUp && publishedAtMs >= session.connection.connectedAtMs) return undefined;
+    if (seq > 0 && publishedAtMs <= this.foundSentMs) return undefined;
     return seq > 0 && session.storedQueue!.deliversDisplaced(seq);
   }
 
@@ -264,6 +274,7 @@ export class OwedTopics {
 
   private forgetSettled(): void {
     this.qos2SentMs = Math.max(this.qos2SentMs, this.session.storedQueue?.qos2SentMs ?? NEVER);
+    this.foundSentMs = this.qos2SentMs;
     this.settledMs?.clear();
     this.isIncomplete ||= this.missed.size > 0;
     this.missed.clear();

@@ -273,7 +273,7 @@ export class RetainedFeed extends FeedOutput implements PageReader {
       else this.takePage(kept);
     };
     if (session.outputOrder?.held.isIdle !== false) this.seen.trim();
-    this.seen.watch(() => page.map(topicOf), this.inInbox);
+    this.seen.watch(() => page.map(topicOf), this.queuedTopics);
     this.state = { name: 'flushing' };
     if (this.seen.isIncomplete) this.confirm(page, [], proceed);
     else if (fresh.length === 0) proceed(page);

@@ -43,9 +43,9 @@ export class SeenMessages {
   private readonly countMax: number;
   /** No message of QoS 2 before this time lacks its note. */
   private qos2LackedMs = Number.POSITIVE_INFINITY;
-  /** The topics of the feed's page, and of its messages in the inbox. The former are listed only when they are needed. */
+  /** The topics of the feed's page, and of its messages in the queue. The former are listed only when they are needed. */
   private page: ReadonlySet<string> | (() => string[]) = () => [];
-  private inInbox: ReadonlyMap<string, unknown> = NOTHING;
+  private queued: ReadonlyMap<string, unknown> = NOTHING;
   /** The topics that are noted only because they are watched, or their messages are held. */
   private watched: string[] = [];
 
@@ -59,15 +59,15 @@ export class SeenMessages {
   }
 
   /** Notes these topics from now on, even beyond the bound. */
-  watch(page: () => string[], inInbox: ReadonlyMap<string, unknown>): void {
+  watch(page: () => string[], queued: ReadonlyMap<string, unknown>): void {
     this.page = page;
-    this.inInbox = inInbox;
+    this.queued = queued;
   }
 
-  /** Forgets the notes beyond the bound, except those for the inbox. Call it between pages, while no message is held. */
+  /** Forgets the notes beyond the bound, except those for the queue. Call it between pages, while no message is held. */
   trim(): void {
     this.watched = this.watched.filter(topic => {
-      if (this.inInbox.has(topic)) return true;
+      if (this.queued.has(topic)) return true;
       this.qos2LackedMs = Math.min(this.qos2LackedMs, this.latest!.get(topic)!.atMs);
       return !this.latest!.delete(topic);
     });
@@ -75,7 +75,7 @@ export class SeenMessages {
 
   private isWatched(topic: string): boolean {
     if (typeof this.page === 'function') this.page = new Set(this.page());
-    return this.page.has(topic) || this.inInbox.has(topic);
+    return this.page.has(topic) || this.queued.has(topic);
   }
 
   /** True if no message has been noted. */

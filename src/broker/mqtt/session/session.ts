@@ -488,6 +488,7 @@ export class Session extends Publisher implements WatchedSession {
 
   onMissed(publication: Publication, lookedUpFor?: Subscription): void {
     if (lookedUpFor === undefined) this.retainedFeed?.pace.onLiveDropped();
+    else this.retainedFeed?.countQueued(publication, -1);
     const isState = publication.retain || lookedUpFor !== undefined;
     if (!isState || !this.mayBeOwed) return;
     this.sessions.overtaking.note(this, publication);

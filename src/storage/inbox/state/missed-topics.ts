@@ -43,7 +43,7 @@ export class MissedTopics {
     return all;
   }
 
-  /** Stores a message, unless its topic has a newer one. */
+  /** Stores a message, unless its topic has a newer one. A lookup may have read an older message of the same millisecond. */
   add(session: SessionRecord, topic: string, missed: Missed, writer: KvWriter): void {
     const old = this.get(session, topic, writer);
     if (old === undefined) {
@@ -51,6 +51,7 @@ export class MissedTopics {
       this.resize(session, bytes > BYTES_MAX ? INCOMPLETE : bytes);
       if (bytes > BYTES_MAX) return;
     } else if (old.publishedAtMs > missed.publishedAtMs) return;
+    else if (old.publishedAtMs === missed.publishedAtMs && missed.isLookedUp) return;
     writer.put(this.sessions.keys.missed(session, topic), writeMissed(VALUE.reset(), missed).view());
   }
 

@@ -155,13 +155,14 @@ function headOf(message: Uint8Array): MessageHead {
 }
 
 function missedOf(message: Uint8Array, seq: number): Missed & { readonly topic: string } {
-  const { topicStart, topicEnd, publishedAtMs, payloadStart, payloadEnd } = headOf(message);
+  const { topicStart, topicEnd, retain, publishedAtMs, payloadStart, payloadEnd } = headOf(message);
   return {
     topic: readUtf8(message, topicStart, topicEnd),
     publishedAtMs,
     seq,
-    hash: hashOfMissed(message, payloadStart, payloadEnd),
+    hash: hashOfMissed(message, message, HEAD),
     isDeletion: payloadStart === payloadEnd,
+    isLookedUp: !retain,
   };
 }
 

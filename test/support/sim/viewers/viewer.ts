@@ -70,6 +70,8 @@ export class Viewer {
   readonly #lastRetained = new Map<string, Sent>();
   /** The last message of each topic that has arrived at QoS 1 or 2. */
   readonly #lastAcknowledged = new Map<string, Sent>();
+  /** All that has arrived, for the report of a failure. A SUBACK has no topic. */
+  readonly #log: { topic?: string; text: string }[] = [];
   readonly #arrivalsAtQos2 = new Map<Sent, number>();
   /** The number of messages that had been sent when each SUBACK arrived, or infinity. */
   readonly #subscribedAt: number[] = [];
@@ -102,6 +104,7 @@ export class Viewer {
   }
 
   #receive({ cmd, messageId, topic, qos, retain, properties, reasonCode }: AnyPacket): void {
+    if (cmd === 'suback' || cmd === 'unsuback') this.#note(cmd);
     if (cmd === 'suback') this.#subscribedAt[messageId - 1] = this.#sent.length;
     if (cmd === 'disconnect' && reasonCode !== 0x97) fail(`${this.#name} is disconnected with ${reasonCode}`);
     this.isClosed ||= cmd === 'closed';
@@ -119,7 +122,8 @@ export class Viewer {
   #judge(message: Sent, qos: number, isLookedUp: boolean): void {
     const { topic, number } = message;
     const declines = this.#traits.retainHandling === 2;
-    const complain = (words: string) => fail(`${this.#name} gets ${JSON.stringify(message)} ${words}`);
+    const complain = (words: string) => fail(this.#report(topic, `gets ${number} ${words}`));
+    this.#note(`${number} at QoS ${qos}${isLookedUp ? ' with RETAIN' : ''}`, topic);
     if (declines && number < this.#firstLive) complain('from before its subscription');
     // A SUBSCRIBE brings the retained message also if a later one was not retained.
     const isAskedFor = isLookedUp && !declines;
@@ -128,7 +132,7 @@ export class Viewer {
     const newest = (isAskedFor ? this.#lastRetained : isQueued ? this.#lastAcknowledged : this.#last).get(
       topic,
     );
-    if (number < (newest?.number ?? 0)) complain(`after ${JSON.stringify(newest)}`);
+    if (number < (newest?.number ?? 0)) complain(`after ${newest!.number}`);
     this.#last.set(topic, message);
     if (message.retain) this.#lastRetained.set(topic, message);
     if (qos > 0) this.#lastAcknowledged.set(topic, message);
@@ -150,8 +154,18 @@ export class Viewer {
       const last = this.#last.get(topic);
       if (isDeletion && last?.isDeletion !== false) continue;
       if ((last?.number ?? -1) < number)
-        return `${this.#name} ends with ${JSON.stringify(last)} in place of ${JSON.stringify(message)}`;
+        return this.#report(topic, `ends with ${last?.number} in place of ${number}`);
     }
     return undefined;
+  }
+
+  #note(text: string, topic?: string): void {
+    this.#log.push({ topic, text: `${text}, when ${this.#sent.length} were sent` });
+  }
+
+  #report(topic: string, words: string): string {
+    const sent = this.#sent.filter(one => one.topic === topic).map(one => JSON.stringify(one));
+    const got = this.#log.filter(one => (one.topic ?? topic) === topic).map(({ text }) => `got ${text}`);
+    return [`${this.#name} ${words}`, ...sent, ...got].join('\n');
   }
 }

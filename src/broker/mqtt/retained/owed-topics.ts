@@ -18,7 +18,8 @@
  * arrived later settles the topic. An UNSUBSCRIBE settles what only its subscription was owed.
  *
  * The names take at most `connectionBufferBytesMax`, and count in the ledger. Beyond that, and after a drop from a stored
- * queue, the session is owed what has been retained since the first such drop. A lookup by time cannot find a deletion, or
+ * queue, the session is owed what has been retained since the first such drop, unless the thread can rule its topic out
+ * (topic-times.ts). A lookup by time cannot find a deletion, or
  * tell whether a message of QoS 2 was sent, so half of the room is kept for their names, and a stored queue keeps them on disk
  * (contract/queue-repair.ts). If one of them does not fit, the client is disconnected when it has caught up.
  */
@@ -31,6 +32,7 @@ import type { Subscription } from '../message/subscription.js';
 import { copiesOf } from '../routing/subscriber-list.js';
 import type { MemoryAccount } from '../thread/memory-ledger.js';
 import type { OrderedSession } from './output-order.js';
+import type { TopicTimes } from './topic-times.js';
 
 /** The approximate memory of an entry, without its topic. */
 const ENTRY_BYTES = 128;
@@ -60,8 +62,11 @@ export class UnnamedDebt {
   readonly filters = new Set<string>();
   /** The time of the oldest message, by the QoS with which it was published. */
   readonly sinceMs = [NEVER, NEVER, NEVER];
+  /** The time from which the thread has noted their topics, likewise. It is 0 if the topics are unknown. */
+  readonly notedFromMs = [NEVER, NEVER, NEVER];
 
-  add(filters: Iterable<string>, qos: number, sinceMs: number): void {
+  add(filters: Iterable<string>, qos: number, sinceMs: number, notedFromMs: number): void {
+    this.notedFromMs[qos] = Math.min(this.notedFromMs[qos]!, notedFromMs);
     for (const filter of filters) this.filters.add(filter);
     this.sinceMs[qos] = Math.min(this.sinceMs[qos]!, sinceMs);
   }
@@ -82,19 +87,23 @@ export class OwedTopics {
   private qos2SentMs = NEVER;
   /** The same for the messages of lookups since then. */
   private foundSentMs = 0;
-  /** The messages that the stored queue has dropped, and that no lookup has brought yet. They count as settled bytes. */
+  /** The messages that the stored queue has dropped, and that no lookup has brought yet. */
   private readonly missed = new Map<string, Missed>();
   private readonly account: MemoryAccount;
+  /** The times at which the thread's sessions have given up the names of topics. */
+  private readonly unnamedTimes: TopicTimes;
   private namedBytes = 0;
   private settledBytes = 0;
+  private missedBytes = 0;
 
-  constructor(session: OrderedSession, account: MemoryAccount) {
+  constructor(session: OrderedSession, account: MemoryAccount, unnamedTimes: TopicTimes) {
+    this.unnamedTimes = unnamedTimes;
     this.session = session;
     this.account = account;
   }
 
   get bytes(): number {
-    return this.namedBytes + this.settledBytes;
+    return this.namedBytes + this.settledBytes + this.missedBytes;
   }
 
   private get bytesMax(): number {
@@ -148,7 +157,10 @@ export class OwedTopics {
     const filters = ordinarySubscriptionsTo(this.session, topic).map(({ filter }) => filter);
     this.isIncomplete ||= !mayLoseName;
     this.expectLookupByTime();
-    (this.unnamed ??= new UnnamedDebt()).add(filters, qos, sinceMs);
+    const { clientId, turns } = this.session;
+    const nowMs = turns.clusterMs();
+    this.unnamedTimes.raise(this.unnamedTimes.keyOf(clientId, Buffer.from(topic)), nowMs);
+    (this.unnamed ??= new UnnamedDebt()).add(filters, qos, sinceMs, nowMs);
   }
 
   /** Takes over what the stored queue owes. */
@@ -156,13 +168,13 @@ export class OwedTopics {
     const { subscriptions, storedQueue } = this.session;
     this.isIncomplete ||= isIncomplete;
     for (const qos of storedQueue!.qos0Paths === null ? [1, 2] : [0, 1, 2])
-      (this.unnamed ??= new UnnamedDebt()).add(subscriptions.filters(), qos, sinceMs);
+      (this.unnamed ??= new UnnamedDebt()).add(subscriptions.filters(), qos, sinceMs, 0);
     for (const topic of this.missed.keys()) this.forgetMissed(topic);
     for (const [topic, one] of missed) {
       const { isDeletion, publishedAtMs, seq } = one;
       if (!isDeletion) {
         this.missed.set(topic, one);
-        this.charge(0, bytesOf(topic));
+        this.charge(0, 0, bytesOf(topic));
       } else if (publishedAtMs >= (this.settledMs!.get(topic) ?? 0) && !this.hasSentDisplaced(seq))
         this.suspect(topic, 1, publishedAtMs, true);
     }
@@ -174,7 +186,7 @@ export class OwedTopics {
   }
 
   private forgetMissed(topic: string): void {
-    if (this.missed.delete(topic)) this.charge(0, -bytesOf(topic));
+    if (this.missed.delete(topic)) this.charge(0, 0, -bytesOf(topic));
   }
 
   protected expectLookupByTime(): void {
@@ -212,11 +224,17 @@ export class OwedTopics {
   }
 
   /** Returns whether a subscription is owed a message that a lookup by time has found. */
-  protected owes({ sinceMs }: UnnamedDebt, found: Publication, subscription: Subscription): boolean {
+  protected owes(
+    { sinceMs, notedFromMs }: UnnamedDebt,
+    found: Publication,
+    subscription: Subscription,
+  ): boolean {
     const { publishedAtMs } = found;
     const declinedAtMs = this.session.declinedAtMs?.get(subscription.filter);
     const settledMs = this.settledMs?.get(nameOf(found)) ?? 0;
     if (publishedAtMs < Math.max(sinceMs[found.qos]!, declinedAtMs ?? 0, settledMs)) return false;
+    const key = this.unnamedTimes.keyOf(this.session.clientId, found.topicBytes);
+    if (!this.unnamedTimes.reaches(key, notedFromMs[found.qos]!)) return false;
     const missed = this.missedOf(found);
     const qos = Math.min(found.qos, subscription.qos);
     // Only the stored queue knows which earlier messages are newer than a subscription of an earlier connection.
@@ -278,18 +296,20 @@ export class OwedTopics {
     this.settledMs?.clear();
     this.isIncomplete ||= this.missed.size > 0;
     this.missed.clear();
-    this.charge(0, -this.settledBytes);
+    this.charge(0, -this.settledBytes, -this.missedBytes);
   }
 
   protected clear(): void {
     this.named.clear();
-    this.charge(-this.namedBytes, -this.settledBytes);
+    this.missed.clear();
+    this.charge(-this.namedBytes, -this.settledBytes, -this.missedBytes);
   }
 
-  private charge(namedBytes: number, settledBytes: number): void {
+  private charge(namedBytes: number, settledBytes: number, missedBytes = 0): void {
+    this.missedBytes += missedBytes;
     this.namedBytes += namedBytes;
     this.settledBytes += settledBytes;
-    this.account.charge(this.session.tenant.name, namedBytes + settledBytes);
+    this.account.charge(this.session.tenant.name, namedBytes + settledBytes + missedBytes);
   }
 }
 

@@ -1,6 +1,7 @@
 import { Message } from '../../../common/contract/message.js';
 import { decodeOrigin } from '../../../common/contract/origin.js';
 import { REPAIR } from '../../../common/contract/queue-repair.js';
+import type { HashKeys } from '../../../common/topic/hash.js';
 import { REASON } from '../../codec/codec.js';
 import { markQueueEnd, type QueueMark, reportRepair } from '../delivery/inbox-requests.js';
 import { MemoryQueue } from '../delivery/memory-queue.js';
@@ -16,7 +17,9 @@ import { type Debt, OwedTopics, UnnamedDebt } from './owed-topics.js';
 import { RetainedFeed } from './retained-feed.js';
 import { PAGE_BYTES } from './retained-lookups.js';
 import { readTopics } from './topic-reader.js';
+import { TopicTimes } from './topic-times.js';
 
+const UNNAMED_CELLS = 2 ** 17; // @tiny 4 1024
 const TOO_MANY_MISSED =
   'this client has missed more retained messages or deletions than the node can repeat; connect and subscribe again';
 
@@ -24,8 +27,10 @@ const TOO_MANY_MISSED =
 export class Repairs {
   readonly all = new Set<Repair>();
   readonly account: MemoryAccount;
+  readonly unnamedTimes: TopicTimes;
 
-  constructor(account: MemoryAccount) {
+  constructor(account: MemoryAccount, keys: HashKeys) {
+    this.unnamedTimes = new TopicTimes(keys, UNNAMED_CELLS);
     this.account = account;
     account.free = (tenant, bytesMax) => {
       const own = [...this.all].filter(({ session }) => session.tenant.name === tenant);
@@ -60,7 +65,7 @@ export class Repair extends OwedTopics {
   private stored: 'none' | 'announced' | 'due' | 'running' = 'none';
 
   constructor(session: OrderedSession, repairs: Repairs) {
-    super(session, repairs.account);
+    super(session, repairs.account, repairs.unnamedTimes);
     this.repairs = repairs;
     repairs.all.add(this);
   }
@@ -181,7 +186,7 @@ export class Repair extends OwedTopics {
       owes: (found, subscription) => this.owes(debt, found, subscription),
       onFailed: () => {
         for (const [qos, sinceMs] of debt.sinceMs.entries())
-          (this.unnamed ??= new UnnamedDebt()).add(debt.filters, qos, sinceMs);
+          (this.unnamed ??= new UnnamedDebt()).add(debt.filters, qos, sinceMs, debt.notedFromMs[qos]!);
       },
     });
   }

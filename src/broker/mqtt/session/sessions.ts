@@ -95,7 +95,7 @@ export class ShardSessions extends SessionIndex<Session> {
     this.memoryQueues = { budget, moves: new GroupMoves(io, budget) };
     this.inboxQueues = new InboxQueues(io.turns, io.pressure);
     this.statuses = parts.statuses;
-    this.repairs = new Repairs(io.ledger.accounts.missed);
+    this.repairs = new Repairs(io.ledger.accounts.missed, parts.keys);
     this.overtaking = new Overtaking(parts.keys);
     this.conflation = new Conflation(io, parts.dispatcher);
   }

@@ -115,7 +115,8 @@ export class Viewer {
   /** The repair of a deletion has no properties. It stands for the first one that the viewer lacks, or below QoS 2 for its last. */
   #deletionOf(topic: string, qos: number): Sent {
     const from = (this.#last.get(topic)?.number ?? -1) + Number(qos === 2);
-    const deletion = this.#sent.find(one => one.topic === topic && one.isDeletion && one.number >= from);
+    const all = this.#sent.filter(one => one.topic === topic && one.isDeletion);
+    const deletion = all.find(({ number }) => number >= from) ?? all.at(-1);
     return deletion ?? fail(`${this.#name} gets a deletion of ${topic} that nobody has published`);
   }
 

@@ -2,42 +2,41 @@
  * A session has three things that wait for it, and they are sent in this order.
  *
  * 1. **The unwritten bytes** (output/backlog.ts) are encoded, and are never dropped.
- * 2. **The line** has the messages in the order of their arrival. Its head is the connection's overflow
- *    (connection/overflow.ts). QoS 1 and 2 messages join that from the session's queue, in memory or in the store
- *    (delivery/session-queue.ts), when they get a packet id, so QoS 0 messages pass a full window. After a SUBSCRIBE,
- *    messages are first held behind its retained ones (held-messages.ts).
+ * 2. **The line** has the messages. A message skips each stage that has nothing to wait for.
+ *
+ *    | stage | a message waits for | it is passed by |
+ *    | --- | --- | --- |
+ *    | delivery/held-copies.ts | older messages from the inbox, while its path changes | those messages |
+ *    | held-messages.ts | the retained messages of a SUBSCRIBE, which wait in retained-feed.ts | those messages |
+ *    | delivery/session-queue.ts, in memory or in the store | a packet id | QoS 0, which needs none |
+ *    | connection/overflow.ts | room among the unwritten bytes | no message |
+ *
+ *    The stages are separate lists because the messages that pass one stage must still queue up in the next.
  * 3. **The owed topics** are those whose last message the line has dropped, or has followed with an older one (overtaking.ts).
  *    Their retained values are read from the store, and are sent when nothing waits before them in the line (repair.ts), so
  *    they cannot be outdated. A viewer's conflated topics are owed too, but as a position in an order that the viewers share
  *    (delivery/conflation.ts).
  *
- * The line's parts stay separate because each has its own unit. The overflow has approved packets with their ids, which a stored
- * queue takes from its sequence numbers. Held messages have no ids yet, and retained messages pass them.
- *
- * Two rules keep the set, wherever the message has waited: a drop makes its topic owed, and sending a message that has
- * arrived later settles the topic. An UNSUBSCRIBE settles what only its subscription was owed.
+ * Two rules keep the set, wherever the message has waited: a drop or an overtaken message makes its topic owed, and sending a
+ * newer message settles the topic. An UNSUBSCRIBE settles what only its subscription was owed.
  *
  * The names take at most `connectionBufferBytesMax`, and count in the ledger. Beyond that, and after a drop from a stored
- * queue, the session is owed what has been retained since the first such drop, unless the thread can rule its topic out
- * (topic-times.ts). A lookup by time cannot find a deletion, or
- * tell whether a message of QoS 2 was sent, so half of the room is kept for their names, and a stored queue keeps them on disk
- * (contract/queue-repair.ts). If one of them does not fit, the client is disconnected when it has caught up.
+ * queue, the session is owed what has been retained since the first such drop, unless the thread can rule it out
+ * (topic-times.ts, repeat-filter.ts). A lookup by time cannot find a deletion, or tell whether a message of QoS 2 was sent, so
+ * half of the room is kept for their names, and a stored queue keeps them on disk (contract/queue-repair.ts). If one of them does
+ * not fit, the client is disconnected when it has caught up.
  */
-import { hashOfMissed, type Missed, type StoredDebt } from '../../../common/contract/queue-repair.js';
+import type { StoredDebt } from '../../../common/contract/queue-repair.js';
 import { matches } from '../../../common/topic/topic.js';
 import { ordinarySubscriptionsTo } from '../delivery/read-acl.js';
 import { isLookedUp } from '../message/looked-up.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
-import { copiesOf } from '../routing/subscriber-list.js';
 import type { MemoryAccount } from '../thread/memory-ledger.js';
 import type { OrderedSession } from './output-order.js';
+import { bytesOfName, RepeatFilter } from './repeat-filter.js';
 import type { TopicTimes } from './topic-times.js';
 
-/** The approximate memory of an entry, without its topic. */
-const ENTRY_BYTES = 128;
-/** A note this far behind a time rules out all messages of that millisecond. */
-const WHOLE_MS = 0.5;
 const NEVER = Number.POSITIVE_INFINITY;
 
 /** The dropped messages of one topic. A further drop replaces the object. */
@@ -55,6 +54,8 @@ export interface Debt {
    * `sinceMs` on. Other values come through the queue. A deletion is sent only if the name may not be lost.
    */
   readonly isSuspicion: boolean;
+  /** True while the client's last message is a newer one without RETAIN at QoS 0. An older one may yet follow from the queue. */
+  readonly isCovered: boolean;
 }
 
 /** The dropped messages that have no names. */
@@ -77,24 +78,13 @@ export class OwedTopics {
   protected readonly named = new Map<string, Debt>();
   protected unnamed: UnnamedDebt | null = null;
   /** True once a debt that needs its name has lost it. */
-  protected isIncomplete = false;
-  /**
-   * The time of each topic's last message that was sent without RETAIN or at QoS 2, which a lookup by time must neither undo
-   * nor repeat. Null until such a lookup is to be expected.
-   */
-  private settledMs: Map<string, number> | null = null;
-  /** A message up to this time may have been sent at QoS 2, although `settledMs` lacks it. */
-  private qos2SentMs = NEVER;
-  /** The same for the messages of lookups since then. */
-  private foundSentMs = 0;
-  /** The messages that the stored queue has dropped, and that no lookup has brought yet. */
-  private readonly missed = new Map<string, Missed>();
+  private hasLostName = false;
+  /** Null until a lookup by time is to be expected. */
+  private repeats: RepeatFilter | null = null;
   private readonly account: MemoryAccount;
   /** The times at which the thread's sessions have given up the names of topics. */
   private readonly unnamedTimes: TopicTimes;
   private namedBytes = 0;
-  private settledBytes = 0;
-  private missedBytes = 0;
 
   constructor(session: OrderedSession, account: MemoryAccount, unnamedTimes: TopicTimes) {
     this.unnamedTimes = unnamedTimes;
@@ -103,7 +93,12 @@ export class OwedTopics {
   }
 
   get bytes(): number {
-    return this.namedBytes + this.settledBytes + this.missedBytes;
+    return this.namedBytes + (this.repeats?.bytes ?? 0);
+  }
+
+  /** True if the client may lack something that no lookup can bring. */
+  protected get isIncomplete(): boolean {
+    return this.hasLostName || this.repeats?.isUncertain === true;
   }
 
   private get bytesMax(): number {
@@ -125,6 +120,7 @@ export class OwedTopics {
       sinceMs: Math.min(publishedAtMs, old?.sinceMs ?? NEVER),
       lookedUpFor: isLive ? undefined : new Set(old?.lookedUpFor).add(lookedUpFor),
       isSuspicion: false,
+      isCovered: false,
     };
     this.add(topic, debt);
   }
@@ -132,7 +128,7 @@ export class OwedTopics {
   /** Owes a topic on which the client may lack a later message. `qos` is that with which a deletion is sent. */
   suspect(topic: string, qos: number, sinceMs: number, mayBeDeleted: boolean): void {
     const old = this.named.get(topic);
-    if (old?.isSuspicion === false) return;
+    if (old?.isSuspicion === false) return void this.named.set(topic, { ...old, isCovered: false });
     this.add(topic, {
       arrival: 0,
       qos: Math.max(qos, old?.qos ?? 0),
@@ -140,14 +136,15 @@ export class OwedTopics {
       mayLoseName: !mayBeDeleted && old?.mayLoseName !== false,
       lookedUpFor: undefined,
       isSuspicion: true,
+      isCovered: false,
     });
   }
 
   private add(topic: string, debt: Debt): void {
     if (!this.named.has(topic)) {
       const bytesMax = debt.mayLoseName ? this.bytesMax / 2 : this.bytesMax;
-      if (this.namedBytes + bytesOf(topic) > bytesMax) return this.oweUnnamed(topic, debt);
-      this.charge(bytesOf(topic), 0);
+      if (this.namedBytes + bytesOfName(topic) > bytesMax) return this.oweUnnamed(topic, debt);
+      this.charge(bytesOfName(topic));
     }
     this.named.set(topic, debt);
     this.account.trim();
@@ -155,7 +152,7 @@ export class OwedTopics {
 
   private oweUnnamed(topic: string, { qos, sinceMs, mayLoseName }: Debt): void {
     const filters = ordinarySubscriptionsTo(this.session, topic).map(({ filter }) => filter);
-    this.isIncomplete ||= !mayLoseName;
+    this.hasLostName ||= !mayLoseName;
     this.expectLookupByTime();
     const { clientId, turns } = this.session;
     const nowMs = turns.clusterMs();
@@ -166,33 +163,17 @@ export class OwedTopics {
   /** Takes over what the stored queue owes. */
   protected oweStored({ sinceMs, isIncomplete, missed }: StoredDebt): void {
     const { subscriptions, storedQueue } = this.session;
-    this.isIncomplete ||= isIncomplete;
+    this.hasLostName ||= isIncomplete;
     for (const qos of storedQueue!.qos0Paths === null ? [1, 2] : [0, 1, 2])
       (this.unnamed ??= new UnnamedDebt()).add(subscriptions.filters(), qos, sinceMs, 0);
-    for (const topic of this.missed.keys()) this.forgetMissed(topic);
-    for (const [topic, one] of missed) {
-      const { isDeletion, publishedAtMs, seq } = one;
-      if (!isDeletion) {
-        this.missed.set(topic, one);
-        this.charge(0, 0, bytesOf(topic));
-      } else if (publishedAtMs >= (this.settledMs!.get(topic) ?? 0) && !this.hasSentDisplaced(seq))
-        this.suspect(topic, 1, publishedAtMs, true);
-    }
+    const repeats = this.expectLookupByTime();
+    for (const [topic, one] of missed)
+      if (!one.isDeletion) repeats.addMissed(topic, one);
+      else if (repeats.lacksDeletion(topic, one)) this.suspect(topic, 1, one.publishedAtMs, true);
   }
 
-  private hasSentDisplaced(seq: number): boolean {
-    const queue = this.session.storedQueue!;
-    return seq < queue.nextSeqToSend && queue.deliversDisplaced(seq) === true;
-  }
-
-  private forgetMissed(topic: string): void {
-    if (this.missed.delete(topic)) this.charge(0, 0, -bytesOf(topic));
-  }
-
-  protected expectLookupByTime(): void {
-    if (this.settledMs !== null) return;
-    this.settledMs = new Map();
-    this.qos2SentMs = this.session.storedQueue?.qos2SentMs ?? NEVER;
+  protected expectLookupByTime(): RepeatFilter {
+    return (this.repeats ??= new RepeatFilter(this.session, this.account));
   }
 
   /** Must be called for each message that enters the output, with the QoS and the flag with which it is sent. */
@@ -200,76 +181,25 @@ export class OwedTopics {
     const topic = nameOf(publication);
     const isFound = isLookedUp(publication, retain);
     const debt = this.named.get(topic);
-    if (debt !== undefined && settles(publication, qos, isFound, debt)) this.settle(topic);
-    if (isFound && this.missedOf(publication) !== undefined) this.forgetMissed(topic);
-    const isState = isFound || publication.retain;
-    if (this.settledMs === null || (isState && qos < 2)) return;
-    const { publishedAtMs } = publication;
-    // Nothing can stand in for the note of a message without RETAIN, so half of the room is kept for those.
-    const bytesMax = isState ? this.bytesMax / 2 : this.bytesMax;
-    if (this.noteSettled(topic, publishedAtMs + (isFound ? WHOLE_MS : 0), bytesMax) || !isState) return;
-    this.qos2SentMs = Math.max(this.qos2SentMs, publishedAtMs);
-    if (isFound) this.foundSentMs = Math.max(this.foundSentMs, publishedAtMs);
-  }
-
-  /** Returns false if there is no room for the note. */
-  private noteSettled(topic: string, untilMs: number, bytesMax: number): boolean {
-    const earlierMs = this.settledMs!.get(topic);
-    if (earlierMs === undefined) {
-      if (this.settledBytes + bytesOf(topic) > bytesMax) return false;
-      this.charge(0, bytesOf(topic));
-    }
-    this.settledMs!.set(topic, Math.max(untilMs, earlierMs ?? 0));
-    return true;
+    this.repeats?.onSent(topic, publication, qos, isFound);
+    if (debt === undefined) return;
+    const isNewer = settles(publication, qos, isFound, debt);
+    const mayBeFollowed = qos === 0 && !publication.retain && !debt.isSuspicion;
+    if (isNewer && !mayBeFollowed) this.settle(topic);
+    else if (isNewer !== debt.isCovered && (isNewer || qos > 0))
+      this.named.set(topic, { ...debt, isCovered: isNewer });
   }
 
   /** Returns whether a subscription is owed a message that a lookup by time has found. */
-  protected owes(
-    { sinceMs, notedFromMs }: UnnamedDebt,
-    found: Publication,
-    subscription: Subscription,
-  ): boolean {
-    const { publishedAtMs } = found;
-    const declinedAtMs = this.session.declinedAtMs?.get(subscription.filter);
-    const settledMs = this.settledMs?.get(nameOf(found)) ?? 0;
-    if (publishedAtMs < Math.max(sinceMs[found.qos]!, declinedAtMs ?? 0, settledMs)) return false;
-    const key = this.unnamedTimes.keyOf(this.session.clientId, found.topicBytes);
-    if (!this.unnamedTimes.reaches(key, notedFromMs[found.qos]!)) return false;
-    const missed = this.missedOf(found);
-    const qos = Math.min(found.qos, subscription.qos);
-    // Only the stored queue knows which earlier messages are newer than a subscription of an earlier connection.
-    const mayPrecede = subscription.declinesRetained && publishedAtMs < this.session.connection.connectedAtMs;
-    if (mayPrecede && missed === undefined) return false;
-    // Within one millisecond the time gives no order.
-    if (qos < 2 || publishedAtMs > Math.max(settledMs, this.qos2SentMs)) return true;
-    if (missed === undefined) return false;
-    const isDelivered = this.isDelivered(missed, nameOf(found));
-    this.isIncomplete ||= isDelivered === undefined && settledMs < publishedAtMs;
-    return isDelivered === false;
-  }
-
-  private missedOf(found: Publication): Missed | undefined {
-    const missed = this.missed.get(nameOf(found));
-    const { publishedAtMs, properties, buffer } = found;
-    const isSame =
-      missed?.publishedAtMs === publishedAtMs && missed.hash === hashOfMissed(properties, buffer, found);
-    return isSame ? missed : undefined;
-  }
-
-  /** Returns whether the client gets a message that the stored queue has dropped, or undefined if that is unknown. */
-  private isDelivered(missed: Missed, topic: string): boolean | undefined {
-    const { session } = this;
-    const { seq, publishedAtMs } = missed;
-    // The queue may have taken the copy of another subscription.
-    if (copiesOf(ordinarySubscriptionsTo(session, topic)).length > 1) return undefined;
-    // A message that was published during a lookup is queued twice.
-    if (missed.isLookedUp && publishedAtMs >= session.connection.connectedAtMs) return undefined;
-    if (seq > 0 && publishedAtMs <= this.foundSentMs) return undefined;
-    return seq > 0 && session.storedQueue!.deliversDisplaced(seq);
+  protected owes({ sinceMs, notedFromMs }: UnnamedDebt, found: Publication, to: Subscription): boolean {
+    const { publishedAtMs, qos, topicBytes } = found;
+    const key = this.unnamedTimes.keyOf(this.session.clientId, topicBytes);
+    if (publishedAtMs < sinceMs[qos]! || !this.unnamedTimes.reaches(key, notedFromMs[qos]!)) return false;
+    return this.repeats!.admits(nameOf(found), found, to);
   }
 
   settle(topic: string): void {
-    if (this.named.delete(topic)) this.charge(-bytesOf(topic), 0);
+    if (this.named.delete(topic)) this.charge(-bytesOfName(topic));
   }
 
   /** Call it when the subscription has been removed. */
@@ -285,31 +215,20 @@ export class OwedTopics {
     for (const [topic, debt] of this.named) {
       if (!debt.mayLoseName && !isAll) continue;
       this.settle(topic);
-      this.oweUnnamed(topic, debt);
+      if (!debt.isCovered) this.oweUnnamed(topic, debt);
     }
-    if (isAll) this.forgetSettled();
-  }
-
-  private forgetSettled(): void {
-    this.qos2SentMs = Math.max(this.qos2SentMs, this.session.storedQueue?.qos2SentMs ?? NEVER);
-    this.foundSentMs = this.qos2SentMs;
-    this.settledMs?.clear();
-    this.isIncomplete ||= this.missed.size > 0;
-    this.missed.clear();
-    this.charge(0, -this.settledBytes, -this.missedBytes);
+    if (isAll) this.repeats?.forget();
   }
 
   protected clear(): void {
     this.named.clear();
-    this.missed.clear();
-    this.charge(-this.namedBytes, -this.settledBytes, -this.missedBytes);
+    this.repeats?.forget();
+    this.charge(-this.namedBytes);
   }
 
-  private charge(namedBytes: number, settledBytes: number, missedBytes = 0): void {
-    this.missedBytes += missedBytes;
-    this.namedBytes += namedBytes;
-    this.settledBytes += settledBytes;
-    this.account.charge(this.session.tenant.name, namedBytes + settledBytes + missedBytes);
+  private charge(bytes: number): void {
+    this.namedBytes += bytes;
+    this.account.charge(this.session.tenant.name, bytes);
   }
 }
 
@@ -320,5 +239,4 @@ function settles(sent: Publication, qos: number, isFound: boolean, debt: Debt): 
   return sent.publishedAtMs > debt.sinceMs || (qos === 0 && !isFound && sent.publishedAtMs === debt.sinceMs);
 }
 
-const bytesOf = (topic: string): number => ENTRY_BYTES + topic.length;
 const nameOf = ({ topic, topicBytes }: Publication): string => topic?.name ?? topicBytes.toString('utf8');

@@ -132,11 +132,12 @@ export class Repair extends OwedTopics {
     if (this.named.get(topic) !== debt) return true;
     if (debt.isSuspicion && conflated?.mayHold(topic)) return false;
     const value = message?.cloneForRepublish() ?? deletionOf(topic, debt.qos, debt.sinceMs);
-    const copies = isOwed(debt, message) ? this.copiesFor(topic, debt, value) : [];
+    const copies = !debt.isCovered && isOwed(debt, message) ? this.copiesFor(topic, debt, value) : [];
     // Like a live message, a value at QoS 0 passes the queue. A deletion may have had any QoS, and may wait there itself.
     const followsQueue = (message === undefined || value.qos > 0) && copies.some(({ qos }) => qos > 0);
     if (session.connection.overflow !== null || !session.canWrite()) return false;
-    if (followsQueue && !(storedQueue?.hasReached(this.mark!) ?? queue.canSendNow(1))) return false;
+    if ((followsQueue || debt.isCovered) && !(storedQueue?.hasReached(this.mark!) ?? queue.canSendNow(1)))
+      return false;
     // The inbox brings each value of QoS 1 or 2, but nothing that is absent.
     const passesInbox = storedQueue !== null && message === undefined && followsQueue && value.qos > 0;
     if (passesInbox && storedQueue.isWindowFull) return false;

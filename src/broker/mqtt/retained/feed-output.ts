@@ -112,7 +112,7 @@ export abstract class FeedOutput {
     if (origin !== null && skipsOwn(start) && decodeOrigin(origin).clientId === session.clientId)
       return false;
     publication.origin = null;
-    if (!this.filters.isWanted(start) || this.isSuperseded(publication, start)) return false;
+    if (!this.filters.isWanted(start) || this.isSuperseded(publication, start, false)) return false;
     if (subscription.noLocal && seen.isOwn(publication)) return false;
     if (session.conflated?.supersedes(subscription, publication)) return false;
     markAsLookedUp(publication);
@@ -121,9 +121,9 @@ export abstract class FeedOutput {
     return false;
   }
 
-  private isSuperseded(publication: Publication, start: Start | undefined): boolean {
+  private isSuperseded(publication: Publication, start: Start | undefined, wasQueued: boolean): boolean {
     const { seen, session } = this;
-    if (start?.request.repeat?.owes(publication, start.subscription) === false) return true;
+    if (start?.request.repeat?.owes(publication, start.subscription, wasQueued) === false) return true;
     const current = start && session.subscriptions.get(start.subscription.filter);
     const result = seen.supersedes(publication, start, current);
     if (result === true) return true;
@@ -194,7 +194,7 @@ export abstract class FeedOutput {
   shouldSendQueued(publication: Publication, retain: number, subscription: Subscription): boolean {
     if (!isLookedUp(publication, retain)) return true;
     this.countQueued(publication, -1);
-    return !this.isSuperseded(publication, this.starts?.get(subscription));
+    return !this.isSuperseded(publication, this.starts?.get(subscription), true);
   }
 
   /** Returns the SUBSCRIBE for which the feed has inserted a message. */
@@ -216,6 +216,6 @@ export abstract class FeedOutput {
     if (starts?.length === 1) this.inInbox.delete(topic);
     const start = starts?.shift();
     start?.request.endInserted();
-    return !this.isSuperseded(publication, start);
+    return !this.isSuperseded(publication, start, true);
   }
 }

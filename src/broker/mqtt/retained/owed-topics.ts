@@ -191,11 +191,16 @@ export class OwedTopics {
   }
 
   /** Returns whether a subscription is owed a message that a lookup by time has found. */
-  protected owes({ sinceMs, notedFromMs }: UnnamedDebt, found: Publication, to: Subscription): boolean {
+  protected owes(
+    { sinceMs, notedFromMs }: UnnamedDebt,
+    found: Publication,
+    to: Subscription,
+    wasQueued: boolean,
+  ): boolean {
     const { publishedAtMs, qos, topicBytes } = found;
     const key = this.unnamedTimes.keyOf(this.session.clientId, topicBytes);
     if (publishedAtMs < sinceMs[qos]! || !this.unnamedTimes.reaches(key, notedFromMs[qos]!)) return false;
-    return this.repeats!.admits(nameOf(found), found, to);
+    return this.repeats!.admits(nameOf(found), found, to, wasQueued);
   }
 
   settle(topic: string): void {

@@ -184,7 +184,7 @@ export class Repair extends OwedTopics {
     const { session } = this;
     this.unnamed = null;
     (session.retainedFeed ??= new RetainedFeed(session)).repair([...debt.filters], {
-      owes: (found, subscription) => this.owes(debt, found, subscription),
+      owes: (found, subscription, wasQueued) => this.owes(debt, found, subscription, wasQueued),
       onFailed: () => {
         for (const [qos, sinceMs] of debt.sinceMs.entries())
           (this.unnamed ??= new UnnamedDebt()).add(debt.filters, qos, sinceMs, debt.notedFromMs[qos]!);

@@ -86,7 +86,12 @@ export class RepeatFilter {
   }
 
   /** Returns whether a subscription may be sent a message that the lookup has found. */
-  admits(topic: string, found: Publication, { filter, qos, declinesRetained }: Subscription): boolean {
+  admits(
+    topic: string,
+    found: Publication,
+    { filter, qos, declinesRetained }: Subscription,
+    wasQueued: boolean,
+  ): boolean {
     const { publishedAtMs } = found;
     const { declinedAtMs, connection } = this.session;
     const sentMs = this.sentMs.get(topic) ?? 0;
@@ -94,8 +99,9 @@ export class RepeatFilter {
     const missed = this.missedOf(topic, found);
     // Only the stored queue knows which earlier messages are newer than a subscription of an earlier connection.
     if (declinesRetained && publishedAtMs < connection.connectedAtMs && missed === undefined) return false;
-    // Within one millisecond the time gives no order.
-    if (Math.min(found.qos, qos) < 2 || publishedAtMs > Math.max(sentMs, this.qos2SentMs)) return true;
+    // The feed has seen what was sent while the message was queued. Within one millisecond the time gives no order.
+    if (Math.min(found.qos, qos) < 2 || publishedAtMs > Math.max(sentMs, wasQueued ? 0 : this.qos2SentMs))
+      return true;
     if (missed === undefined) return false;
     const isDelivered = this.isDelivered(topic, missed);
     this.isUncertain ||= isDelivered === undefined && sentMs < publishedAtMs;

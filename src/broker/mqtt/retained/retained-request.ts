@@ -4,7 +4,8 @@ import type { Subscription } from '../message/subscription.js';
 
 /** Limits a lookup that makes up for dropped messages. */
 export interface Repeat {
-  owes(found: Publication, subscription: Subscription): boolean;
+  /** `wasQueued` is true if the message was owed before, and has waited in the queue since. */
+  owes(found: Publication, subscription: Subscription, wasQueued: boolean): boolean;
   /** Is called if the lookup may be incomplete. */
   onFailed(): void;
 }

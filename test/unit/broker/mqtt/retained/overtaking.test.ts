@@ -61,3 +61,22 @@ describe.for([undefined, 100])('behind a full window, with the session expiry %s
     expect(read()).toEqual([]);
   });
 });
+
+it.each([undefined, 100])(
+  'a dropped value comes although a newer message has overtaken the queue (expiry %s)',
+  expiry => {
+    broker = new Broker({ limits: { queueMessagesMax: expiry ? 2 : 1 } });
+    publisher = broker.connect();
+    viewer = broker.connect({ expiry, properties: { receiveMaximum: 1 } });
+    viewer.subscribe('t', { qos: 1 });
+    for (const payload of ['in flight', 'queued', 'dropped', 'passes']) {
+      publisher.publish('t', payload, payload === 'passes' ? {} : { qos: 1, retain: true });
+      broker.advance(100);
+    }
+    const got = Array.from({ length: 10 }, () => {
+      broker.advance(100);
+      return viewer.receive();
+    });
+    expect(got.flat()).toEqual(['in flight', 'passes', 'queued', 'dropped']);
+  },
+);

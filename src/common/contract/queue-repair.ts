@@ -65,7 +65,7 @@ export function readMissed(reader: ByteReader): Missed {
   return { publishedAtMs, seq, hash, isDeletion, isLookedUp };
 }
 
-/** What a stored queue owes its session. */
+/** The messages that a stored queue owes its session. */
 export interface StoredDebt {
   /** The time of the oldest dropped message, or 0 if it is unknown. */
   readonly sinceMs: number;

@@ -708,6 +708,29 @@ export const ALLOWANCES: readonly Allowance[] = [
     },
   },
   {
+    name: 'retained-qos0-repeat',
+    manual: [
+      [
+        'internals/races.md#retained-messages',
+        'A retained message at QoS 0 that has overtaken a queued message of its topic is sent again behind it.',
+      ],
+    ],
+    excuses: { twice: followsOvertaken },
+    counterTest: but => {
+      const scene = new Scene({}, { qos: 1 });
+      const older = scene.sendOther({ ...SHARED, qos: but('the older message has QoS 0') ? 0 : 1 });
+      const [qos, retain] = [
+        but('the message has QoS 1') ? 1 : 0,
+        !but('the message is not retained'),
+      ] as const;
+      const message = scene.wait().send({ ...SHARED, qos, retain });
+      scene.receive(message, older).retain(retain ? message : older);
+      if (but('a later message has come'))
+        scene.receive(scene.wait().sendOther({ ...SHARED, retain: false }));
+      return but('a third copy comes') ? scene.receive(message, message) : scene.receive(message);
+    },
+  },
+  {
     name: 'slow-reconnect-of-subscriber',
     manual: [
       [
@@ -1308,6 +1331,13 @@ function isRepeatOfLatest(it: Case<'twice'>): boolean {
   const isLater = (one: Message) => isBefore(history, message, one);
   if (!isRestoredWill(history, message) && stored.some(isLater)) return false;
   return followsOlder(history, message, noted) || takeCopy(it, repeatsMaxOf(it));
+}
+
+/** Returns whether a retained message at QoS 0 directly follows a queued one that it may have overtaken. */
+function followsOvertaken({ history, message, before }: Case<'twice'>): boolean {
+  const last = before.at(-1)!;
+  if (!message.retain || message.qos > 0 || !last.qos) return false;
+  return !isBefore(history, message, messageOf(history, last.payload)!);
 }
 
 /** Returns whether the messages `before` a status have left its receiver with another retained message. */

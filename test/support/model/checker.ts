@@ -168,8 +168,10 @@ class Checker {
     const isRepeated = message.isStatus || (message.retain && message.qos === 0);
     if (!isRepeated || !this.profile.repeatsStatuses) return [];
     const copies = this.copiesOf(timeline, message);
-    const needed = copies.filter(copy =>
-      this.corrects(copy, message, copiesPerStream(timeline, message, copy)),
+    const needed = copies.filter(
+      copy =>
+        this.corrects(copy, message, copiesPerStream(timeline, message, copy)) ||
+        this.endsOvertaking(copy, message, copies),
     );
     // A repeat through a stored queue also reaches the session's other subscriptions, like any message.
     const isQueued =
@@ -210,6 +212,22 @@ class Checker {
       olderSources(previous).some(({ retain }) => retain) &&
       stream.slice(0, at).every(other => olderSources(other).length > 0)
     );
+  }
+
+  /**
+   * Returns whether the last copy of a message at QoS 0 follows a queued one that it has overtaken. The queued one may belong to
+   * another subscription or to a shared group, and the copies for new subscriptions may lie between the two.
+   */
+  private endsOvertaking(copy: Received, message: Sent, copies: readonly Received[]): boolean {
+    if (message.qos > 0 || copy !== copies.findLast(other => isSameStream(other, copy))) return false;
+    const { received, sent } = this.history;
+    const previous = received
+      .slice(0, received.indexOf(copy))
+      .filter(({ client, topic }) => client === copy.client && topic === copy.topic)
+      .findLast(other => other.payload !== copy.payload || (!other.retain && isSameStream(other, copy)));
+    if (previous === undefined || previous.qos === 0 || previous.at < message.sentAt) return false;
+    const { topic, payload } = previous;
+    return sent.some(one => one.topic === topic && one.payload === payload && !this.isBefore(message, one));
   }
 
   /** Returns all ways to give each filter of a client one of `states` as the point at which it meets the message. */

@@ -17,6 +17,8 @@ const DELETION_CELLS = 2 ** 15;
 export class Overtaking {
   private readonly values: TopicTimes;
   private readonly deletions: TopicTimes;
+  /** The `arrival` of the message that was noted last, so that its further receivers cost nothing. */
+  private lastArrival = 0;
 
   constructor(keys: HashKeys) {
     this.values = new TopicTimes(keys, VALUE_CELLS);
@@ -24,10 +26,13 @@ export class Overtaking {
   }
 
   /** Notes a retained message that a session gets or loses at QoS 0. */
-  note(session: QueueOwner, { qos, topicBytes, publishedAtMs, payloadBytes }: Publication): void {
-    if (qos > 0 || !mayHaveQueued(session)) return;
-    const key = this.values.keyOf(session.tenant.name, topicBytes);
+  note(session: QueueOwner, publication: Publication): void {
+    if (publication.qos > 0 || !mayHaveQueued(session)) return;
     session.connection.isOvertaken = true;
+    if (publication.numberArrival() === this.lastArrival) return;
+    const { topicBytes, publishedAtMs, payloadBytes, arrival } = publication;
+    const key = this.values.keyOf(session.tenant.name, topicBytes);
+    this.lastArrival = arrival;
     this.values.raise(key, publishedAtMs);
     if (payloadBytes === 0) this.deletions.raise(key, publishedAtMs);
   }

@@ -205,3 +205,48 @@ it.skipIf(lacksProc() || lacksProgram('cc'))(
     expect(site.peakBytes, 'the peak of anonymous memory').toBeLessThan(MEMORY_BYTES);
   },
 );
+
+it.skipIf(lacksProc() || lacksProgram('cc'))(
+  'the same holds for the messages that wait in queues and behind retained ones',
+  { timeout: 600_000 },
+  async ({ annotate }) => {
+    const site = new Site();
+    await site.start();
+    const [loud, quiet] = [await site.client('loud'), await site.client('quiet')];
+    const large = Buffer.alloc(10_000);
+    const stall = async (...filters: string[]) => {
+      const client = await site.client('loud', { properties: { receiveMaximum: 1 } });
+      await client.subscribe(filters, { qos: 1 });
+    };
+    const overfill = async (account: MemoryAccountName, topicOf: (number: number) => string) => {
+      const limit = await site.bytesOf(account, 'limit');
+      let usedMax = 0;
+      for (let number = 0; number * large.length < 2 * limit;) {
+        for (const end = number + 100; number < end; number++) loud.post(topicOf(number), large, { qos: 1 });
+        for (let left = 100; left > 0; left--) await loud.expect('puback');
+        usedMax = Math.max(usedMax, await site.bytesOf(account, 'used'));
+      }
+      // One tenant is admitted only to a third of some accounts.
+      expect(usedMax, `the account ${account} fills`).toBeGreaterThan(limit / 4);
+    };
+
+    for (let number = 0; number < 300; number++)
+      await loud.publish(`h/kept/${number}`, 'x', { qos: 1, retain: true });
+    await times(100, at => stall('h/kept/#', `h/${at}`));
+    await overfill('held', number => `h/${number % 100}`);
+
+    const reader = await site.client('quiet');
+    await reader.subscribe('q/#', { qos: 1 });
+    reader.wire.pause();
+    await times(100, at => stall(`q/${at}`));
+    const texts = Array.from({ length: 600 }, (_, at) => `${at}`.padEnd(1_000));
+    for (const text of texts.slice(0, 300)) await quiet.publish('q/1', text, { qos: 1 });
+    await overfill('queues', number => `q/${number % 100}`);
+    for (const text of texts.slice(300)) await quiet.publish('q/1', text, { qos: 1 });
+    reader.wire.resume();
+    expect(await reader.receiveTexts(texts.length)).toEqual(texts);
+    expect(site.bystanders.flatMap(({ closed }) => closed ?? [])).toEqual([]);
+    await annotate(`peak: ${Math.round(site.peakBytes / MIB)} MiB`);
+    expect(site.peakBytes, 'the peak of anonymous memory').toBeLessThan(MEMORY_BYTES);
+  },
+);

@@ -69,8 +69,6 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
   private credit = 0;
   /** The further credit of a fast client, which lasts while the store is busy with a turn (inbox-queues.ts). */
   extraCredit = 0;
-  /** The credit of the last pushed message, which stands for that of the finished ones. */
-  creditOfMessage = 1;
   /** The messages behind the waiting ones that have no objects yet. There are such messages only while some wait. */
   private prefetched: Prefetched | null = null;
   /** The shared-group messages for this session whose INBOX_INSERT is still unanswered. */

@@ -10,9 +10,10 @@ import { STALLED_TICKS } from './queue-budget.js';
 import type { PushedEntry, StoredDelivery } from './stored-delivery.js';
 
 const LIMITS_RETRY_TICKS = 20;
-/** A client is fast if it finishes messages for at least so much credit in one turn. */
-const FAST_CREDIT_MIN = 16; // @tiny 1 2
-/** Its extra credit is what it has finished in the last tick, which is longer than the turn of an overloaded store. */
+/** A client is fast if it finishes at least so many messages in one turn. */
+const FAST_MESSAGES_MIN = 16; // @tiny 1 2
+/** Its extra credit is what it finishes in this share of a tick, which is longer than a store's turn with its flush. */
+const EXTRA_CREDIT_SHARE = 1 / 8; // @tiny 1 4
 const EXTRA_CREDIT_MAX = 2048; // @tiny 2 16
 
 /** A client is behind if its next message is this old. */
@@ -30,7 +31,7 @@ export class InboxQueues {
   /** The queues whose messages wait, each with the oldest of these and the ticks for which it has been the oldest. */
   private readonly watched = new Map<InboxQueue, { oldest: StoredDelivery | undefined; ticks: number }>();
   private readonly lackingFlags = new Set<InboxQueue>();
-  /** The queues of fast clients, with the credit that each has finished in this tick. */
+  /** The queues of fast clients, with the messages that each has finished in this tick. */
   private readonly fast = new Map<InboxQueue, number>();
   private ticks = 0;
   private readonly byStore: (Map<number, InboxQueue> | undefined)[] = [];
@@ -72,7 +73,6 @@ export class InboxQueues {
       if (batch.skippedSeq > 0) queue.skipTo(batch.skippedSeq);
       if (batch.isRepairDue) queue.session.onStoredDebt('due');
       while (batch.nextDelivery()) {
-        queue.creditOfMessage = creditFor(batch.entry.remaining);
         const { seq, index } = batch;
         if (!queue.takePushed(seq, batch.entry))
           queue.add(seq, (entries[index] ??= this.readEntry(batch.entry)));
@@ -130,17 +130,16 @@ export class InboxQueues {
   }
 
   countFinished(queue: InboxQueue, count: number): void {
-    const credit = count * queue.creditOfMessage;
-    if (credit >= FAST_CREDIT_MIN) this.fast.set(queue, (this.fast.get(queue) ?? 0) + credit);
+    if (count >= FAST_MESSAGES_MIN) this.fast.set(queue, (this.fast.get(queue) ?? 0) + count);
   }
 
   private reviewFast(): void {
     const nowMs = this.turns.clusterMs();
     this.isFastBehind = false;
-    for (const [queue, credit] of this.fast) {
+    for (const [queue, count] of this.fast) {
       this.isFastBehind ||= nowMs - (queue.nextPublishedAtMs ?? nowMs) > BEHIND_MS;
-      queue.extraCredit = Math.min(credit, EXTRA_CREDIT_MAX);
-      if (credit === 0) this.fast.delete(queue);
+      queue.extraCredit = Math.min(Math.floor(count * EXTRA_CREDIT_SHARE), EXTRA_CREDIT_MAX);
+      if (count === 0) this.fast.delete(queue);
       else this.fast.set(queue, 0);
     }
   }

@@ -20,7 +20,7 @@ import type { Call } from '../peers/caller.js';
 import type { StoreLoss } from '../peers/store-loss.js';
 import type { InsertCall } from './insert-call.js';
 
-/** An open request does not count as work in progress yet, so further messages join it only up to this much memory. */
+/** A request takes one slot of the thread's work in progress, so further messages join it only up to this much memory. */
 const COST_BYTES_MAX = 32 * 1024; // @tiny 1024 4096
 
 const MESSAGE = new Message();

@@ -10,7 +10,7 @@ import type { Source } from '../message/source.js';
 import { quotaReached, type Tenant } from '../message/tenant.js';
 import type { Call } from '../peers/caller.js';
 import type { StoreLoss } from '../peers/store-loss.js';
-import { slotsFor, type WorkLimit } from '../thread/work-limit.js';
+import type { WorkLimit } from '../thread/work-limit.js';
 import { AckCall, countRefusal } from './ack-call.js';
 import type { OvertakenWrites, Ticket } from './overtaken-writes.js';
 
@@ -89,7 +89,7 @@ type Outcome = (call: Call) => void;
  * publication and a call only if its own reply is more than a bare OK. It is then also repeated by itself.
  */
 export class RetainRequest implements Call {
-  /** Each message or batch takes its own slots of the thread's work in progress, because each may need a read of the disk. */
+  /** Each message or batch takes its own slot of the thread's work in progress, because each may need a read of the disk. */
   readonly isUnlimited = true;
   readonly inner: RetainCall | UnawaitedCall;
   readonly tenant: Tenant;
@@ -98,7 +98,6 @@ export class RetainRequest implements Call {
   private readonly retains: RetainSender;
   private readonly calls: RetainRequest['inner'][] = [];
   private readonly limit: WorkLimit | undefined;
-  /** Has the ticket and the number of slots of each call. */
   private readonly slots: number[] = [];
   private readonly kind: number;
   private costBytes = 0;
@@ -118,8 +117,7 @@ export class RetainRequest implements Call {
 
   add(publication: Publication, call: RetainRequest['inner']): void {
     this.calls.push(call);
-    const slots = slotsFor(publication.costBytes);
-    if (this.limit !== undefined) this.slots.push(this.limit.begin(slots), slots);
+    if (this.limit !== undefined) this.slots.push(this.limit.begin());
     this.costBytes += publication.costBytes;
   }
 
@@ -143,7 +141,7 @@ export class RetainRequest implements Call {
   /** `outcomeOf` is asked for each message in order, and returns undefined for a bare OK. */
   private end(outcomeOf: (index: number) => Outcome | undefined): void {
     const { overtaken } = this.retains;
-    for (let at = 0; at < this.slots.length; at += 2) this.limit!.end(this.slots[at]!, this.slots[at + 1]);
+    for (const slot of this.slots) this.limit!.end(slot);
     let index = 0;
     for (const call of this.calls) {
       const isAwaited = call instanceof RetainCall;

@@ -2,7 +2,7 @@ import { assert } from '../../../common/base/assert.js';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../../common/base/bytes.js';
 import { OP, type Op, STATUS, type Status } from '../../../common/contract/contract.js';
 import { isRemote } from '../../../common/contract/hosts.js';
-import { slotsFor, type WorkLimit } from '../thread/work-limit.js';
+import type { WorkLimit } from '../thread/work-limit.js';
 import { CallTable } from './call-table.js';
 import { STORE_LOSS, type StoreLoss } from './store-loss.js';
 
@@ -44,17 +44,15 @@ class Waiting {
   readonly call: Call;
   /** The ticket of a request to a store, and otherwise 0. */
   readonly ticket: number;
-  readonly slots: number;
   /** The number of a request that carries a message to a store, and otherwise 0. */
   readonly message: number;
 
-  constructor(id: number, peer: number, op: Op, call: Call, ticket: number, slots: number, message: number) {
+  constructor(id: number, peer: number, op: Op, call: Call, ticket: number, message: number) {
     this.id = id;
     this.peer = peer;
     this.op = op;
     this.call = call;
     this.ticket = ticket;
-    this.slots = slots;
     this.message = message;
   }
 }
@@ -157,11 +155,9 @@ export class Caller {
     const isMessage = op === OP.INBOX_INSERT || op === OP.RETAIN_SET || op === OP.RETAIN_BATCH;
     // Attaching and detaching have limits of their own.
     const isLimited = isMessage || op === OP.INBOX_SUBSCRIBE || op === OP.INBOX_UNSUBSCRIBE;
-    const slots = slotsFor(this.writer.length);
-    const ticket = isLimited && call.isUnlimited !== true ? (this.storeRequests?.begin(slots) ?? 0) : 0;
+    const ticket = isLimited && call.isUnlimited !== true ? (this.storeRequests?.begin() ?? 0) : 0;
     if (isMessage) this.openMessages++;
-    const message = isMessage ? ++this.sentMessages : 0;
-    this.waiting.add(new Waiting(this.lastId, peer, op, call, ticket, slots, message));
+    this.waiting.add(new Waiting(this.lastId, peer, op, call, ticket, isMessage ? ++this.sentMessages : 0));
   }
 
   /** Like `send`, but the frame becomes readable before this turn's frames to other threads. */
@@ -238,7 +234,7 @@ export class Caller {
   private forget(waiting: Waiting): void {
     this.waiting.delete(waiting);
     if (waiting.message !== 0) this.openMessages--;
-    if (waiting.ticket !== 0) this.storeRequests!.end(waiting.ticket, waiting.slots);
+    if (waiting.ticket !== 0) this.storeRequests!.end(waiting.ticket);
   }
 
   /** Calls `done`, possibly at once, when the stores have answered the messages that are pending now. */

@@ -33,7 +33,7 @@ import { Subscribing } from '../subscriptions/subscribe.js';
 import { subscribeAtOnce } from '../subscriptions/subscribe-at-once.js';
 import { Unsubscribing } from '../subscriptions/unsubscribe.js';
 import type { WorkWaiter } from '../thread/work-limit.js';
-import { LINE, slotsFor } from '../thread/work-limit.js';
+import { LINE } from '../thread/work-limit.js';
 import { Connect } from './connect.js';
 import { onDisconnect } from './disconnect.js';
 import { countMessages, ReadAhead } from './read-ahead.js';
@@ -131,7 +131,7 @@ export class ClientConnection extends Connection implements WorkWaiter {
     const { session } = this;
     const { storeRequests } = this.io.workLimits;
     if (session === null || storeRequests.served === this || this.readAhead !== null) return false;
-    if (!storeRequests.isReachedWithout(session.pendingCount + slotsFor(session.pendingBytes))) return false;
+    if (!storeRequests.isReachedWithout(session.pendingCount)) return false;
     if (!needsStore(session, buffer, start, bodyStart, end)) return this.stopped;
     session.published?.forgetLast();
     if (!this.pause(PAUSE.SLOT)) return false;

@@ -12,13 +12,6 @@ const TURN_WAITERS_MAX = 256; // @tiny 1 2
 /** Waiters get this share of the work that ends, even if work that cannot wait keeps the limit reached. */
 const WAITERS_SHARE = 1 / 2;
 
-/** A request to a store takes one slot for each so many bytes, so that large messages queue no longer than small ones. */
-const SLOT_BYTES = 2048;
-
-export function slotsFor(requestBytes: number): number {
-  return Math.ceil(requestBytes / SLOT_BYTES);
-}
-
 export interface WorkWaiter {
   /** Begins the work that has waited, unless it is no longer needed. It is called from the top of a turn. */
   onSlot(): void;
@@ -99,28 +92,28 @@ export class WorkLimit {
   }
 
   /** Counts work that begins, whether or not the limit is reached. Returns the ticket for `end`, which is never 0. */
-  begin(slots = 1): number {
-    this.count += slots;
-    this.counts[this.ticket - this.firstCounted]! += slots;
-    if (this.served !== null) this.credit -= slots;
+  begin(): number {
+    this.count++;
+    this.counts[this.ticket - this.firstCounted]!++;
+    if (this.served !== null) this.credit--;
     this.update();
     return this.ticket;
   }
 
-  end(ticket: number, slots = 1): void {
-    if (ticket >= this.firstLate) this.endedCount += slots;
+  end(ticket: number): void {
+    if (ticket >= this.firstLate) this.endedCount++;
     if (ticket < this.oldestEnded[0]!) this.oldestEnded[0] = ticket;
-    if (this.hasWaiters) this.credit += WAITERS_SHARE * slots;
-    this.release(ticket, slots);
+    if (this.hasWaiters) this.credit += WAITERS_SHARE;
+    this.release(ticket);
   }
 
-  /** Frees slots. Unlike `end`, it does not count as progress. */
-  release(ticket: number, slots = 1): void {
+  /** Frees a slot. Unlike `end`, it does not count as progress. */
+  release(ticket: number): void {
     if (ticket >= this.firstCounted) {
-      this.count -= slots;
-      this.counts[ticket - this.firstCounted]! -= slots;
-    } else if (ticket >= this.firstLate) this.lateCount -= slots;
-    else this.stalledCount -= slots;
+      this.count--;
+      this.counts[ticket - this.firstCounted]!--;
+    } else if (ticket >= this.firstLate) this.lateCount--;
+    else this.stalledCount--;
     this.update();
     if (this.hasWaiters) this.schedule();
   }

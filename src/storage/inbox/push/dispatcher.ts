@@ -57,10 +57,8 @@ const PUMP_MESSAGES_MAX = 256; // @tiny 1 4
 /** Shared entries add few bytes to a turn, so their number has a bound too. */
 const PUMP_TURN_MESSAGES_MAX = 16_384; // @tiny 1 8
 const PUMP_BYTES_MAX = 192 * 1024; // @tiny 256 4096
-/** Once a transaction has pushed this much, connections get its further messages from storage. */
-const TRANSACTION_BYTES_MAX = 1024 * 1024; // @tiny 256 8192
-/** A turn pushes at most as much as it can apply (`RaftLimits.applyBytesMax`). */
-const TURN_BYTES_MAX = 4 * 1024 * 1024; // @tiny 256 8192
+/** Once a turn has produced this much, connections get their messages from storage in later turns. */
+const TURN_BYTES_MAX = 1024 * 1024; // @tiny 256 8192
 
 export interface PushDispatcherOptions {
   readonly send: FrameSender;
@@ -138,7 +136,7 @@ export class PushDispatcher {
   /** Returns true if the connection takes the newly queued message with `seq` in this turn. */
   private beginPush(owner: Owner, session: SessionRecord, seq: number): boolean {
     if (owner.credit === 0) return false;
-    const isBehind = owner.cursor !== seq || this.batches.bytes > TRANSACTION_BYTES_MAX;
+    const isBehind = owner.cursor !== seq || this.batches.bytes > TURN_BYTES_MAX;
     if (isBehind || (!owner.isTouched && this.options.congested(owner.peer))) {
       this.pumpLater(owner);
       return false;

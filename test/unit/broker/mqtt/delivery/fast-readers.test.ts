@@ -126,25 +126,3 @@ it('the PUBREC packets of one write reach the store in one request', () => {
   backend.cut();
   expect(broker.connect(BACKEND).socket.packets).toEqual([]);
 });
-
-it('a fast reader of large messages has as many at hand as it has read in the last tick', () => {
-  broker = new Broker({ limits: { inflightOutboundMax: 8 } });
-  const backend = broker.connect(BACKEND);
-  backend.subscribe('t', { qos: 1 });
-  const publisher = broker.connect({ version: 4 });
-  const publishLarge = numbers => {
-    for (const number of numbers) publisher.publish('t', `${number}`.padEnd(15_000), { qos: 1 });
-  };
-  publishLarge(range(0, 100));
-  expect(answerAll(backend)).toEqual(range(0, 100));
-  broker.advance(100);
-  publishLarge(range(100, 300));
-  const numbers = answer(backend);
-  // The store is busy with a long turn.
-  broker.hold(broker.storePeer);
-  numbers.push(...answerAll(backend));
-  expect(numbers.length).toBeGreaterThanOrEqual(100);
-  broker.release(broker.storePeer);
-  broker.pump();
-  expect([...numbers, ...answerAll(backend)]).toEqual(range(100, 300));
-});

@@ -87,24 +87,6 @@ describe('a fleet that publishes at once', { tags: 'slow' }, () => {
     broker.close();
   });
 
-  it.for([false, true])('waits sooner if its messages are large, with RETAIN: %s', retain => {
-    const { broker, backend } = open();
-    const devices = connectAll(broker, 60);
-    const payloadOf = at => `${at}`.padEnd(40_000);
-    holdStore(broker, () => {
-      for (const [at, device] of devices.entries()) {
-        device.sendPublish(`${retain ? 'kept' : 'data'}/${at}`, payloadOf(at), { qos: 1, retain });
-        broker.pump();
-      }
-    });
-    const read = devices.filter(device => !device.socket.paused);
-    expect(read.length, 'the store is sent 1 MiB').toBe(26);
-    releaseStore(broker);
-    expect(backend.receive()).toEqual(retain ? [] : devices.map((_, at) => payloadOf(at)));
-    for (const device of devices) device.take('puback', { reasonCode: retain ? 0x10 : 0 });
-    broker.close();
-  });
-
   it('delays neither live messages nor, beyond the work in progress, another tenant', () => {
     const { broker } = open();
     const [other, live] = [broker.connect({ username: 'other', ...PERSISTENT }), broker.connect()];

@@ -215,8 +215,7 @@ export class PushDispatcher {
     }
     let sentBytes = this.batches.bytes;
     this.send();
-    // A turn calls this twice, so readers get as much as publishers can add. The frame of a round mostly
-    // crosses a ring in one piece.
+    // A turn calls this twice. The frame of a round mostly crosses a ring in one piece.
     while (this.pumping.length > 0) {
       this.pump(sessions, reader);
       const { bytes } = this.batches;

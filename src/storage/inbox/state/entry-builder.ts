@@ -1,11 +1,12 @@
 import { ByteWriter } from '../../../common/base/bytes.js';
 import type { InsertReader } from '../../../common/contract/inbox-messages.js';
 import { type Target, writeReference, writeTargetPart } from '../../../common/contract/queue-entry.js';
-import type { KvWriter } from '../../kv/engine/engine.js';
+import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { BODIES_VERSION } from '../../kv/migrate/old-rules.js';
+import { FEW_READERS_VERSION } from '../../kv/replicated/records.js';
 import { referenceTo } from './bodies.js';
-import type { QueueJournal } from './journal.js';
 import type { RangeMeta } from './range-meta.js';
+import type { Sessions } from './sessions.js';
 
 /**
  * A Message becomes a body (bodies.ts) if it has this size, and its further copies would take that much. Below them, a
@@ -13,16 +14,25 @@ import type { RangeMeta } from './range-meta.js';
  */
 const BODY_BYTES_MIN = 256;
 const SAVED_BYTES_MIN = 16 * 1024; // @tiny 256 2048
+/**
+ * The journal holds a Message once for all its queues, and a connected client with a short queue takes it from there. So the
+ * copies of such clients do not count, if the message has few receivers and fits into the journal. Their queues are short while
+ * each has less than its share of `SHORT_QUEUES_BYTES`, which thus bounds the copies that a stall leaves on the disk.
+ */
+const FEW_RECEIVERS = 16; // @tiny 2 3
+const JOURNALED_BYTES_MAX = 512 * 1024; // @tiny 512 2048
+const SHORT_QUEUES_BYTES = 32 * 1024 * 1024; // @tiny 2048 16384
 
-export function becomesBody(bytes: number, receivers: number): boolean {
-  return bytes >= BODY_BYTES_MIN && bytes * (receivers - 1) >= SAVED_BYTES_MIN;
-}
+const isWorthBody = (bytes: number, copies: number): boolean =>
+  bytes >= BODY_BYTES_MIN && bytes * (copies - 1) >= SAVED_BYTES_MIN;
+
+type Receivers = readonly { readonly clientId: string }[];
 
 /** Builds the queue entries of the message that is being inserted. Receivers with the same options share one object. */
 export class EntryBuilder {
   private readonly request: InsertReader;
   private readonly meta: RangeMeta;
-  private readonly journal: QueueJournal;
+  private readonly sessions: Sessions;
   private readonly head = new ByteWriter(128);
   private readonly written = {
     target: undefined as Target | undefined,
@@ -35,17 +45,30 @@ export class EntryBuilder {
   private last: Uint8Array | undefined;
   private lastTarget: Target | undefined;
 
-  constructor(request: InsertReader, meta: RangeMeta, journal: QueueJournal) {
+  constructor(request: InsertReader, meta: RangeMeta, sessions: Sessions) {
     this.request = request;
     this.meta = meta;
-    this.journal = journal;
+    this.sessions = sessions;
   }
 
-  /** Starts on the request's current message, which goes to that many sessions. */
-  begin(receivers: number): void {
-    this.isBody = becomesBody(this.request.partBytes, receivers) && this.meta.version >= BODIES_VERSION;
+  /** Starts on the request's current message. Its receivers are undefined if they are too many for one command. */
+  begin(receivers: Receivers | undefined, reader: KvReader): void {
+    this.isBody =
+      this.becomesBody(this.request.partBytes, receivers, reader) && this.meta.version >= BODIES_VERSION;
     this.reference = this.last = this.lastTarget = undefined;
-    this.journal.endMessage();
+    this.sessions.journal.endMessage();
+  }
+
+  becomesBody(bytes: number, receivers: Receivers | undefined, reader: KvReader): boolean {
+    if (!isWorthBody(bytes, receivers?.length ?? Number.POSITIVE_INFINITY)) return false;
+    if (receivers === undefined || receivers.length > FEW_RECEIVERS) return true;
+    if (bytes > JOURNALED_BYTES_MAX || this.meta.version < FEW_READERS_VERSION) return true;
+    const { tenant } = this.request;
+    const behind = receivers.filter(({ clientId }) => {
+      const session = this.sessions.load(tenant, clientId, reader);
+      return !session?.isAttached || session.queueBytes * receivers.length >= SHORT_QUEUES_BYTES;
+    });
+    return isWorthBody(bytes, behind.length);
   }
 
   /** Returns the entry for a session that does not get the message through a shared group. */
@@ -63,7 +86,8 @@ export class EntryBuilder {
   }
 
   private build(target: Target, isShared: boolean, group: string, writer: KvWriter): Uint8Array {
-    const { request, journal } = this;
+    const { request } = this;
+    const { journal } = this.sessions;
     const head = this.headOf(target, isShared, group);
     const { bytes, position, end } = request.part;
     if (!this.isBody) return journal.newEntry(request.writePartHead(head).view(), bytes, position, end);

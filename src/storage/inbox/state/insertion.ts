@@ -54,7 +54,7 @@ import {
   readPartialMark,
   readProgress,
 } from '../format/progress.js';
-import { becomesBody, EntryBuilder, isSameTarget } from './entry-builder.js';
+import { EntryBuilder, isSameTarget } from './entry-builder.js';
 import { RunMessages } from './entry-run.js';
 import { drawYounger } from './group-draw.js';
 import type { PublisherDedup } from './publisher-dedup.js';
@@ -90,7 +90,7 @@ export class Insertion {
     this.meta = meta;
     this.publishers = publishers;
     this.queue = queue;
-    this.entries = new EntryBuilder(this.request, meta, sessions.journal);
+    this.entries = new EntryBuilder(this.request, meta, sessions);
   }
 
   /**
@@ -301,7 +301,7 @@ export class Insertion {
         continue;
       }
       // A chunk may be small, but its message has many receivers.
-      this.entries.begin(isWhole ? matched.length : Number.POSITIVE_INFINITY);
+      this.entries.begin(isWhole ? matched : undefined, writer);
       this.toMatched(tenant, matched, writer);
     }
   }
@@ -344,7 +344,7 @@ export class Insertion {
         at += count - 1;
         continue;
       }
-      this.entries.begin(all.length);
+      this.entries.begin(all, writer);
       this.queue.beginMessage(this.request);
       for (const one of all) this.outcome.add(one.clientId, this.toTarget(tenant, one, writer));
     }
@@ -407,7 +407,7 @@ export class Insertion {
     this.gather(request.count - index, receivers, match);
     request.moveBackTo(adjacent.starts[0]!);
     const { count } = adjacent;
-    if (count === 1 || becomesBody(adjacent.largestSize, receivers.length)) return 0;
+    if (count === 1 || this.entries.becomesBody(adjacent.largestSize, receivers, writer)) return 0;
     const { group = '' } = receivers[0]!;
     const head = this.entries.headOf(receivers[0]!, group !== '', group).view();
     const bytes = adjacent.size + count * head.length;

@@ -63,6 +63,8 @@ export const DOWNTIME_VERSION = 17;
 export const REPAIR_TIME_VERSION = 17;
 /** The journal refers to the range's large entries instead of holding their messages (inbox/state/kept-entries.ts). */
 export const KEPT_ENTRIES_VERSION = 17;
+/** A message for a few connected clients becomes no body (inbox/state/entry-builder.ts). */
+export const FEW_READERS_VERSION = 17;
 /** A range refuses a status whose connection has had its will, whatever the topic holds (retain/will-order.ts). */
 export const WILL_ORDER_VERSION = 17;
 

@@ -18,18 +18,20 @@ import type { Publication } from '../message/publication.js';
 import type { Tenant } from '../message/tenant.js';
 import type { Call } from '../peers/caller.js';
 import type { StoreLoss } from '../peers/store-loss.js';
+import { WrittenTopics } from './written-topics.js';
 
 /** Sends a RETAIN_SET as if the message had arrived `lagMs` later. */
 type Send = (publication: Publication, call: Call, lagMs: number) => void;
 
-/** Stands for an unanswered write that may be sent again. */
-export class Ticket {
-  /** The tenant and the topic. */
-  readonly key: string;
+/** A write that may be sent again, and its place among the topics of its request. */
+export interface Repeatable {
+  readonly publication: Publication;
+  readonly topics: WrittenTopics;
+  readonly index: number;
+}
 
-  constructor(key: string) {
-    this.key = key;
-  }
+function isNewest(write: Repeatable | null): write is Repeatable {
+  return write !== null && !write.topics.isFollowed(write.index);
 }
 
 export class OvertakenWrites {
@@ -37,8 +39,6 @@ export class OvertakenWrites {
   compareTime: (() => void) | null = null;
   private readonly drops: Drops;
   private readonly send: Send;
-  /** The tickets of the writes that no other has followed, by their keys. */
-  private readonly newest = new Map<string, Ticket>();
   /** The overtaken writes for which a comparison is under way, and those that must wait for the next one. */
   private compared: Write[] = [];
   private waiting: Write[] = [];
@@ -49,44 +49,25 @@ export class OvertakenWrites {
     this.send = send;
   }
 
-  /**
-   * Notes a write to the topic at [start, end), which follows all earlier ones. `mayRepeat` says that its publication stays
-   * unchanged until the reply. A ticket must be passed to `watch` or to `release`.
-   */
-  onSent(tenant: Tenant, bytes: Buffer, start: number, end: number, mayRepeat: boolean): Ticket | null {
-    const isWatched = mayRepeat && this.compareTime !== null;
-    if (!isWatched && this.newest.size === 0) return null;
-    const key = `${tenant.name}\0${bytes.toString('latin1', start, end)}`;
-    const ticket = isWatched ? new Ticket(key) : null;
-    if (ticket === null) this.newest.delete(key);
-    else this.newest.set(key, ticket);
-    return ticket;
+  /** Begins a request of a tenant. Returns null if no write is ever sent again. */
+  beginRequest(tenant: Tenant): WrittenTopics | null {
+    return this.compareTime === null ? null : new WrittenTopics(tenant);
   }
 
-  /** Returns the call that takes the outcome of a write in place of `call`. Only a ticket needs the publication. */
-  watch(ticket: Ticket | null, publication: Publication | null, call: Call): Call {
-    return new Write(this, call, ticket, publication);
+  /** Returns the call that takes the outcome of a write in place of `call`. */
+  watch(repeatable: Repeatable | null, call: Call): Call {
+    return new Write(this, call, repeatable);
   }
 
-  /** Ends a write, and returns whether it was the newest on its topic. */
-  release(ticket: Ticket | null): boolean {
-    return this.isNewest(ticket) && this.newest.delete(ticket!.key);
-  }
-
-  private isNewest(ticket: Ticket | null): boolean {
-    return ticket !== null && this.newest.get(ticket.key) === ticket;
-  }
-
-  /** Returns true if the write waits for a comparison. Otherwise it has ended. */
-  onEnd(write: Write): boolean {
-    if (write.overtaken !== OVERTAKEN.NO && this.isNewest(write.ticket)) {
-      this.waiting.push(write);
-      this.compareIfDue();
-      return true;
+  /** Returns true if an answered write waits for a comparison. Otherwise it has ended. */
+  onAnswered(write: Write): boolean {
+    if (write.overtaken === OVERTAKEN.NO || !isNewest(write.repeatable)) {
+      this.count(write);
+      return false;
     }
-    this.release(write.ticket);
-    this.count(write);
-    return false;
+    this.waiting.push(write);
+    this.compareIfDue();
+    return true;
   }
 
   private count({ overtaken }: Write): void {
@@ -102,9 +83,9 @@ export class OvertakenWrites {
 
   onTimeCompared(steps: readonly TimeStep[]): void {
     for (const write of this.compared.splice(0)) {
-      const { publication, ticket, inner: call } = write;
-      const lagMs = this.release(ticket) ? lagAt(publication!.publishedAtMs, steps) : 0;
-      if (lagMs > 0) this.send(publication!, this.watch(null, null, call), lagMs);
+      const { inner: call, repeatable } = write;
+      const lagMs = isNewest(repeatable) ? lagAt(repeatable.publication.publishedAtMs, steps) : 0;
+      if (lagMs > 0) this.send(repeatable!.publication, this.watch(null, call), lagMs);
       else {
         this.count(write);
         call.onReply(STATUS.OK, new ByteReader(NO_BYTES));
@@ -118,26 +99,22 @@ export class OvertakenWrites {
 class Write implements Call {
   private readonly writes: OvertakenWrites;
   readonly inner: Call;
-  /** Null if the message is not to be sent again. */
-  readonly ticket: Ticket | null;
-  readonly publication: Publication | null;
+  readonly repeatable: Repeatable | null;
   /** One of `OVERTAKEN`, as the reply has it. */
   overtaken: number = OVERTAKEN.NO;
 
-  constructor(writes: OvertakenWrites, call: Call, ticket: Ticket | null, publication: Publication | null) {
+  constructor(writes: OvertakenWrites, call: Call, repeatable: Repeatable | null) {
     this.writes = writes;
     this.inner = call;
-    this.publication = publication;
-    this.ticket = ticket;
+    this.repeatable = repeatable;
   }
 
   onReply(status: Status, body: ByteReader): void {
     if (status === STATUS.OK) this.overtaken = peekOvertaken(body);
-    if (!this.writes.onEnd(this)) this.inner.onReply(status, body);
+    if (!this.writes.onAnswered(this)) this.inner.onReply(status, body);
   }
 
   onLost(reason: StoreLoss): void {
-    this.writes.onEnd(this);
     this.inner.onLost(reason);
   }
 }

@@ -12,7 +12,8 @@ import type { Call } from '../peers/caller.js';
 import type { StoreLoss } from '../peers/store-loss.js';
 import type { WorkLimit } from '../thread/work-limit.js';
 import { AckCall, countRefusal } from './ack-call.js';
-import type { OvertakenWrites, Ticket } from './overtaken-writes.js';
+import type { OvertakenWrites } from './overtaken-writes.js';
+import type { WrittenTopics } from './written-topics.js';
 
 /** Further messages join a request only up to this much memory. */
 const COST_BYTES_MAX = 32 * 1024; // @tiny 1024 4096
@@ -93,8 +94,7 @@ export class RetainRequest implements Call {
   readonly isUnlimited = true;
   readonly inner: RetainCall | UnawaitedCall;
   readonly tenant: Tenant;
-  /** Has one entry for each message. */
-  readonly tickets: (Ticket | null)[] = [];
+  readonly topics: WrittenTopics | null;
   private readonly retains: RetainSender;
   private readonly calls: RetainRequest['inner'][] = [];
   private readonly limit: WorkLimit | undefined;
@@ -107,6 +107,7 @@ export class RetainRequest implements Call {
     this.limit = limit;
     this.inner = call;
     this.tenant = first.topic!.tenant;
+    this.topics = retains.overtaken.beginRequest(this.tenant);
     this.kind = kindOf(first, call);
   }
 
@@ -147,20 +148,19 @@ export class RetainRequest implements Call {
       const isAwaited = call instanceof RetainCall;
       const { count } = isAwaited ? call.publication : call;
       for (let at = 0; at < count; at++, index++) {
-        const outcome = outcomeOf(index);
-        const ticket = this.tickets[index]!;
-        if (outcome === undefined) overtaken.release(ticket);
-        else outcome(isAwaited ? this.callOfPart(call, at, ticket) : overtaken.watch(null, null, call));
+        outcomeOf(index)?.(isAwaited ? this.callOfPart(call, at, index) : overtaken.watch(null, call));
       }
       if (isAwaited) call.publisher.settle(call.publication);
     }
   }
 
-  private callOfPart({ publication, publisher }: RetainCall, at: number, ticket: Ticket | null): Call {
+  private callOfPart({ publication, publisher }: RetainCall, at: number, index: number): Call {
+    const { retains, topics } = this;
     const part = partOf(publication, at);
     part.waits++;
     if (part !== publication) publication.awaitSlice(part, at);
-    return this.retains.overtaken.watch(ticket, part, new RetainCall(this.retains, part, publisher));
+    const call = new RetainCall(retains, part, publisher);
+    return retains.overtaken.watch(topics && { publication: part, topics, index }, call);
   }
 }
 

@@ -73,11 +73,11 @@ export class Retains implements RetainSender {
       ? new RetainCall(this, publication, source)
       : new UnawaitedCall(this.drops, count, source);
     if (isAwaited) publication.waits++;
-    if (joins) this.join(publication, call, isAwaited);
+    if (joins) this.join(publication, call);
     else this.send(publication, call, isAwaited);
   }
 
-  private join(publication: Publication, call: RetainRequest['inner'], isKept: boolean): void {
+  private join(publication: Publication, call: RetainRequest['inner']): void {
     const { openBody: body, router } = this;
     const { buffer, topicBytes } = publication;
     if (this.open?.takes(publication, call) === false) this.sendOpen();
@@ -90,7 +90,7 @@ export class Retains implements RetainSender {
       writeRetainRest(body, 0, request.tenant.account?.policy.quotas);
       endSetInBatch(body, start);
       if (publication.payloadBytes > 0) router.retainedPrefixes?.add(name, topic, topicStart, topicEnd);
-      request.tickets.push(this.overtaken.onSent(request.tenant, topic, topicStart, topicEnd, isKept));
+      request.topics?.add(topic, topicStart, topicEnd);
     };
     if (publication.count === 1) {
       const start = beginSetInBatch(body);
@@ -128,10 +128,13 @@ export class Retains implements RetainSender {
   /** Sends a RETAIN_SET. `isKept` says that the publication stays unchanged until the reply. */
   send(publication: Publication, call: Call, isKept = true): void {
     const { overtaken } = this;
-    const { topic, topicBytes } = publication;
-    const isWatched = isKept && mayRepeat(publication);
-    const ticket = overtaken.onSent(topic!.tenant, topicBytes, 0, topicBytes.length, isWatched);
-    this.write(publication, overtaken.watch(ticket, publication, call), 0);
+    const topics = overtaken.beginRequest(publication.topic!.tenant)?.add(publication.topicBytes);
+    const isRepeatable = topics !== undefined && isKept && mayRepeat(publication);
+    this.write(
+      publication,
+      overtaken.watch(isRepeatable ? { publication, topics, index: 0 } : null, call),
+      0,
+    );
   }
 
   /** `lagMs` is how far the node's time was behind when it dated the message. */

@@ -73,11 +73,13 @@ export function fitsOneStep(buffer: WriteBuffer, unloggedBytes = 0): boolean {
 
 /**
  * Returns true if the scattered keys of a buffer dirty hardly more than `pages`, so that waiting would save little. Numbered
- * topics look like the entries of a queue, but are likely to change again if they have been rewritten.
+ * topics look like the entries of a queue, and large values fill their pages, but both are likely to change again if they have
+ * been rewritten.
  */
 export function isDense(buffer: WriteBuffer, pages: number): boolean {
-  const { rewritten, keys, bytes, liveBytes } = buffer;
-  const isRewritten = rewritten > Math.max(FREE_PAGES, keys / 2) && bytes < CHANGES_PER_WRITE * liveBytes;
+  const { rewritten, rewrittenBytes, keys, bytes, liveBytes } = buffer;
+  const isMostlyRewritten = rewritten > keys / 2 || rewrittenBytes > liveBytes / 2;
+  const isRewritten = rewritten > FREE_PAGES && isMostlyRewritten && bytes < CHANGES_PER_WRITE * liveBytes;
   return !isRewritten && hasScatteredAtMost(buffer, pages + FREE_PAGES);
 }
 

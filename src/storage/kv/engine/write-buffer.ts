@@ -27,8 +27,9 @@ export class WriteBuffer implements KvWriter {
   index: ChangeIndex;
   /** The size of the newest change of each key. */
   liveBytes = 0;
-  /** The number of keys that were put right after their values had been read from `below`. */
+  /** The number of keys that were put right after their values had been read from `below`, and the size of those changes. */
   rewritten = 0;
+  rewrittenBytes = 0;
   /** The result of the search for the last key that `get` has found in `below`, until the next `put`. */
   private lastReadBelow: number | undefined;
   private changes: ByteWriter;
@@ -118,8 +119,10 @@ export class WriteBuffer implements KvWriter {
 
   put(key: Uint8Array, value: Uint8Array): void {
     const { bytes: at, lastReadBelow } = this;
-    if (lastReadBelow !== undefined && lastReadBelow === this.index.search(key, 0, key.length))
+    if (lastReadBelow !== undefined && lastReadBelow === this.index.search(key, 0, key.length)) {
       this.rewritten++;
+      this.rewrittenBytes += key.length + value.length;
+    }
     this.lastReadBelow = undefined;
     this.changes.blob(key).blob(value);
     this.indexFrom(at);
@@ -173,7 +176,7 @@ export class WriteBuffer implements KvWriter {
 
   private renewIndex(): void {
     this.index = new ChangeIndex(this.changes);
-    this.liveBytes = this.rewritten = 0;
+    this.liveBytes = this.rewritten = this.rewrittenBytes = 0;
     this.indexFrom(0);
   }
 

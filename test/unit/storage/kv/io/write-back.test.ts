@@ -165,6 +165,30 @@ describe('a write-back', () => {
     for (const reader of [engine, open('killed')]) expectStates(reader);
   });
 
+  it('rarely writes large busy values, although each brings a new key for its expiry', () => {
+    const engine = open('live', { memoryBytes: 2 ** 31 });
+    const rewrite = (first: number) => (writer: KvWriter) => {
+      for (let device = first; device < first + 30; device++) {
+        const [key, state] = [`device/${1000 + device}`, `<${++reports}>`.padEnd(10_000)];
+        writer.get(Buffer.from(key));
+        writer.put(Buffer.from(key), Buffer.from(state));
+        writer.remove(Buffer.from(`~due/${1e6 + reports - 300}`));
+        writer.put(Buffer.from(`~due/${1e6 + reports}`), Buffer.alloc(0));
+        states.set(key, state);
+      }
+    };
+    const round = () => {
+      for (let first = 0; first < 300; first += 30) engine.writeUnflushed(rewrite(first));
+    };
+    round();
+    round();
+    const put = vi.spyOn(DataFile.prototype, 'put');
+    for (let left = 5; left > 0; left--) round();
+    expect(put.mock.calls.filter(([, value]) => value.length === 10_000).length).toBeLessThanOrEqual(300);
+    kill();
+    for (const reader of [engine, open('killed')]) expectStates(reader);
+  });
+
   it('is not needed by a small store, which thus creates no segments', () => {
     expectStates(report(open(), 500, 10, 300));
     expect(logOf()).toEqual(['redo.log']);

@@ -43,7 +43,7 @@ const LINE = {
 /** A record counts as at least this large, which bounds the number of records. */
 const RECORD_BYTES_MIN = 512;
 /** A message in a kept entry counts as at most this much of its record. It counts at all to bound the work of a replay. */
-const KEPT_MESSAGE_BYTES_MAX = 2048; // @tiny 16 256
+const KEPT_MESSAGE_BYTES_MAX = 256; // @tiny 16 128
 /** A replayed value lies here if its kept entry is gone. It has only its length, and later lines remove it unless the store is damaged. */
 export const MISSING = new ArrayBuffer(1024 * 1024);
 

@@ -20,7 +20,7 @@ const SAVED_BYTES_MIN = 16 * 1024; // @tiny 256 2048
  * each has less than its share of `SHORT_QUEUES_BYTES`, which thus bounds the copies that a stall leaves on the disk.
  */
 const FEW_RECEIVERS = 16; // @tiny 2 3
-const JOURNALED_BYTES_MAX = 512 * 1024; // @tiny 512 2048
+const JOURNALED_BYTES_MAX = 384 * 1024; // @tiny 512 2048
 const SHORT_QUEUES_BYTES = 32 * 1024 * 1024; // @tiny 2048 16384
 
 const isWorthBody = (bytes: number, copies: number): boolean =>

@@ -4,6 +4,7 @@ import { writeSeqs } from '../../../../src/common/contract/inbox-messages.js';
 import { CREDIT_BYTES } from '../../../../src/common/contract/inbox-push.js';
 import { SERVICE } from '../../../../src/storage/kv/keys.js';
 import { BODIES_VERSION } from '../../../../src/storage/kv/migrate/old-rules.js';
+import { FEW_READERS_VERSION } from '../../../../src/storage/kv/replicated/records.js';
 import { cases, randomFor } from '../../../support/seed.js';
 import { bodyCounts } from '../../../support/unit/storage/inbox/body-counts.js';
 import { GatewayCluster } from '../../../support/unit/storage/inbox/gateway-cluster.js';
@@ -26,6 +27,8 @@ import {
 import { message, StoreHarness, TENANT } from '../../../support/unit/storage/kv/store-harness.js';
 
 const FIRMWARE = 'f'.repeat(20_000);
+/** This becomes a body even for a few connected clients. */
+const IMAGE = 'i'.repeat(400_000);
 
 function fleet(store: StoreHarness, count: number): number[] {
   return Array.from({ length: count }, (_, at) => {
@@ -99,10 +102,35 @@ describe('the body of a broadcast', () => {
     expect(range.hints().bytes / FIRMWARE.length).toBeCloseTo(1.25, 1);
   });
 
+  it.each([
+    [0, []],
+    [1, []],
+    [2, [3]],
+  ])('for three clients, of which %i are away, has the counts %j', (away, counts) => {
+    const store = new StoreHarness();
+    for (const attachment of fleet(store, 3).slice(0, away)) detach(store, attachment);
+    insert(store, FIRMWARE);
+    expect(countsOf(store)).toEqual(counts);
+  });
+
+  it('bounds the copies that a few stalled clients leave on the disk', () => {
+    const store = new StoreHarness({
+      inbox: { queueMessagesMax: 10, queueBytesMax: 2 ** 22, queueDropPolicy: 'newest' },
+    });
+    const attachments = fleet(store, 16);
+    // The first eight fill a sixteenth of 32 MiB.
+    for (let seq = 1; seq <= 10; seq++) insert(store, `${seq}`.padEnd(2 ** 18));
+    expect(countsOf(store)).toEqual([16, 16]);
+    for (const attachment of attachments) acked(store, attachment, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10);
+    store.pass(200);
+    insert(store, FIRMWARE);
+    expect(countsOf(store)).toEqual([]);
+  });
+
   it('goes when the message expires', () => {
     const store = new StoreHarness();
     const attachments = fleet(store, 3);
-    insert(store, message('a/b', FIRMWARE, { expirySeconds: 2 }));
+    insert(store, message('a/b', IMAGE, { expirySeconds: 2 }));
     expect(countsOf(store)).toEqual([3]);
     store.pass(2000);
     for (const attachment of attachments) pull(store, attachment, 1, 10);
@@ -125,7 +153,7 @@ describe('the body of a broadcast', () => {
       };
       const devices = [...'abcde'].map(clientId => open(clientId));
       const publish = () => {
-        const payload = `${random.below(20)}`.padEnd(random.pick([10, 300, 9000, 70_000]));
+        const payload = `${random.below(20)}`.padEnd(random.pick([10, 300, 9000, 70_000, IMAGE.length]));
         insert(store, payload);
         for (const device of devices)
           if (device.queue.set(device.nextSeq++, payload).size > 4)
@@ -167,22 +195,22 @@ describe('the body of a broadcast', () => {
   it('moves once with a range, and leaves the store that has no entry left', () => {
     const cluster = new GatewayCluster(2);
     const [, , last] = ['a', 'b', 'x', 'y', 'z'].map(clientId => cluster.connect(clientId, 't'));
-    cluster.reply(cluster.publish('t', FIRMWARE));
+    cluster.reply(cluster.publish('t', IMAGE));
     expect(payloads(cluster.gateway)).toEqual(Array(5).fill(`1:${REFERENCE}`));
     cluster.split('m');
     let movedBytes = 0;
     cluster.passes = (_, to, frame) => to !== 4 || (movedBytes += frame.length) > 0;
     cluster.move('x', [1, 2, 4]);
-    expect(movedBytes).toBeLessThan(2 * FIRMWARE.length);
+    expect(movedBytes).toBeLessThan(2 * IMAGE.length);
     cluster.gossip();
     cluster.pass(6000);
     expect(cluster.stores.map(({ engine }) => bodyCounts(engine))).toEqual([[2], [5], [5], [], [3]]);
     expect(readReadReply(cluster.call(OP.INBOX_READ, writer => writeSeqs(writer, last, [1])))).toEqual([
-      FIRMWARE,
+      IMAGE,
     ]);
     // The store gives up the range while its journal has an added and a removed entry.
     acked(cluster.gateway, last, 1);
-    cluster.reply(cluster.publish('t', `${FIRMWARE}2`));
+    cluster.reply(cluster.publish('t', `${IMAGE}2`));
     cluster.move('x', [1, 2]);
     cluster.pass(6000);
     expect(cluster.stores.map(({ engine }) => bodyCounts(engine))).toEqual([[2, 2], [4, 5], [4, 5], [], []]);
@@ -192,21 +220,29 @@ describe('the body of a broadcast', () => {
     const cluster = new GatewayCluster();
     for (const clientId of 'abc') cluster.connect(clientId, 't');
     const { engine } = cluster.stores[(cluster.leaderOf('a') + 1) % 3];
-    cluster.reply(cluster.publish('t', FIRMWARE));
+    cluster.reply(cluster.publish('t', IMAGE));
     engine.full = true;
-    cluster.reply(cluster.publish('t', FIRMWARE));
+    cluster.reply(cluster.publish('t', IMAGE));
     cluster.pass(1500);
     engine.full = false;
     cluster.pass(12_000);
     expect(bodyCounts(engine)).toEqual([6]);
   });
 
-  it('does not exist in a range below its version', () => {
-    const cluster = new GatewayCluster(1, BODIES_VERSION - 1);
+  it('exists for a few connected clients as long as a node of the last release may apply it', () => {
+    const cluster = new GatewayCluster(1, FEW_READERS_VERSION - 1);
     for (const clientId of 'abc') cluster.connect(clientId, 't');
     cluster.reply(cluster.publish('t', FIRMWARE));
     cluster.pass(5000);
+    expect(bodyCounts(cluster.stores[0].engine)).toEqual([3]);
+  });
+
+  it('does not exist in a range below its version', () => {
+    const cluster = new GatewayCluster(1, BODIES_VERSION - 1);
+    for (const clientId of 'abc') cluster.connect(clientId, 't');
+    cluster.reply(cluster.publish('t', IMAGE));
+    cluster.pass(5000);
     expect(bodyCounts(cluster.stores[0].engine)).toEqual([]);
-    expect(payloads(cluster.gateway)).toEqual(Array(3).fill(`1:${FIRMWARE}`));
+    expect(payloads(cluster.gateway)).toEqual(Array(3).fill(`1:${IMAGE}`));
   });
 });

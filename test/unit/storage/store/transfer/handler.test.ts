@@ -353,12 +353,12 @@ describe('export and import', () => {
 it('moves the body of a broadcast once', () => {
   const [from, target] = [new World(), new World()];
   for (const clientId of 'abc') subscribe(from.store, attach(from.store, { clientId }).attachment, to('a/b'));
-  insert(from.store, 'f'.repeat(20_000));
+  insert(from.store, 'f'.repeat(400_000));
   from.store.checkpoint();
   const stream = new ByteWriter();
   const state = new StoredState(from.store.engine, CURRENT_LAYOUT);
   for (const record of recordsOf(state, SERVICE.SESSIONS, true)) writeRecord(stream, record);
-  expect(Math.floor(stream.length / 20_000)).toBe(1);
+  expect(Math.floor(stream.length / 400_000)).toBe(1);
   const { store } = target;
   store.split(SERVICE.SESSIONS, 'acme/b');
   store.pass(500);

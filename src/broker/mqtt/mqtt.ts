@@ -62,8 +62,8 @@
  * messages. SUBACK waits until every shard has confirmed the new route, so any later PUBLISH finds the subscription. A
  * standalone node keeps most filters in `ThreadFilters` instead, where they are in effect at once.
  *
- * **Queues.** retained/owed-topics.ts says where a message waits for a session, and in which order. A QoS 0 message joins
- * the connection's output unless it is conflated or held, and all others pass through the session's `SessionQueue`. A
+ * **Queues.** connection/line.ts says where a message waits for a session, and in which order. A QoS 0 message joins
+ * the connection's output or its `Line` unless it is conflated, and all others pass through the session's `SessionQueue`. A
  * persistent session gets them only from its inbox, in the order of their sequence numbers. The packet id follows from
  * that number, so a resent message keeps its id. A change of subscriptions that moves topics between the live path and
  * the inbox is a `Handover`. Before CONNACK a session is in no index.
@@ -85,7 +85,7 @@
  * **Bounds.** Reading from a client pauses while it has `pendingPublishMax` messages pending, a ring is full, 64
  * control packets are in progress, or it does not read the responses to its own packets. During a long pause,
  * server/read-ahead.ts still handles its acknowledgements, pings and close. Above `connectionBufferBytesMax` of output,
- * QoS 0 messages wait up to ten seconds (connection/overflow.ts), and the others wait in the queue.
+ * QoS 0 messages wait up to ten seconds (connection/overflow-budget.ts), and the others wait in the queue.
  * Queues in memory share the node's budget
  * (delivery/queue-budget.ts) or, without one, have their own limits. Retained messages are fetched page by page.
  *

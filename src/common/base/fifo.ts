@@ -43,6 +43,12 @@ export class Fifo<T> {
     this.items[this.head + index] = item;
   }
 
+  /** Adds an item `index` places behind the first, and moves the later ones. */
+  insert(index: number, item: T): void {
+    if (index === this.length) this.items.push(item);
+    else this.items.splice(this.head + index, 0, item);
+  }
+
   toArray(): T[] {
     return this.items.slice(this.head) as T[];
   }

@@ -23,13 +23,18 @@ const SETTINGS: Record<string, NodeSettings> = {
   'small buffers': { limits: { ...BUFFER, burstBytesMax: 0 } },
   'short queues': { limits: { ...QUEUE, burstBytesMax: 64 * 1024 } },
   'queues that drop the oldest': { limits: { ...QUEUE, queueDropPolicy: 'oldest' } },
+  'no memory for further notes': { limits: BUFFER },
   conflation: { limits: QUEUE, features: { conflatedTopics: ['v/#'] } },
 };
 
-function play(seed: number, size: number, settings: NodeSettings): void {
+function play(seed: number, size: number, name: string): void {
+  const lacksNotes = name === 'no memory for further notes';
   const shapes = Array.from({ length: size }, () => ({ mqtt: size === 1 ? 2 : 1, stores: 1 }));
-  const world = new DeviceWorld(seed, size, 1, { ...settings, shapes }).form();
+  const world = new DeviceWorld(seed, size, 1, { ...SETTINGS[name], shapes }).form();
   const { random, time, nodes } = world;
+  if (lacksNotes)
+    for (const { shard } of nodes.flatMap(node => node.mqtt))
+      shard.io.ledger.accounts.missed.fits = () => false;
   const places = nodes.flatMap(node => node.mqtt.map((_, thread) => [node, thread] as const));
   const fleet = places.map(([node, thread], at) => connect(node, thread, `fleet-${at}`, 0));
   const sent: Sent[] = [];
@@ -51,7 +56,8 @@ function play(seed: number, size: number, settings: NodeSettings): void {
   time.run(1500);
   const viewers: Viewer[] = [];
   function join(): void {
-    const qos = viewers.length % 3;
+    // Without a note, a message that races with the SUBSCRIBE can arrive live and as the retained one.
+    const qos = viewers.length % (lacksNotes ? 2 : 3);
     const traits = {
       filter: 'v/#',
       qos,
@@ -92,6 +98,6 @@ it.for(Object.keys(SETTINGS).flatMap(name => [1, 3].map(size => [name, size] as 
   { tags: 'slow' },
   ([name, size]) => {
     const random = randomFor(`viewers ${name} ${size}`);
-    for (let left = cases(1); left > 0; left--) play(random.u32(), size, SETTINGS[name]!);
+    for (let left = cases(1); left > 0; left--) play(random.u32(), size, name);
   },
 );

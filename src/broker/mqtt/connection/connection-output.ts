@@ -24,8 +24,8 @@ import type { Backpressure } from './backpressure.js';
 import type { ClientLog } from './client-log.js';
 import type { ConnectionSocket } from './connection-socket.js';
 import { ConnectionStats } from './connection-stats.js';
+import { Line, type Reader } from './line.js';
 import type { OutputWindow } from './output-window.js';
-import type { Overflow, Reader } from './overflow.js';
 import type { OverflowBudget } from './overflow-budget.js';
 import { type Owed, type Sender, takesUnchanged } from './sender.js';
 
@@ -61,7 +61,7 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
   tail: Extent | null = null;
   lastPatch = 0;
   backlog: Backlog | null = null;
-  overflow: Overflow | null = null;
+  line: Line | null = null;
   owed: Owed | null = null;
   isOvertaken = false;
   /** Null unless the session has conflated topics. */
@@ -85,12 +85,11 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
   }
 
   abstract readonly client: Reader['client'];
+  abstract readonly session: Reader['session'];
   abstract readonly account: TenantAccount | null;
   abstract onWritable(): void;
   /** Sends the messages that have waited for the socket or for a rate. */
   abstract resumeSending(): void;
-  /** Is called for each message of an ordinary subscription that the overflow drops. */
-  abstract onMissed(publication: Publication): void;
   abstract onCrossing(publication: Publication, qos: number, retain: number): void;
   /** Ends `isQuiet`. */
   abstract wake(): void;
@@ -114,11 +113,7 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
 
   /** True if the connection is closed, its buffered output has reached the limit, or its tenant is over a rate. */
   get isFull(): boolean {
-    return (
-      this.openSocket === null ||
-      (this.overflow === null ? this.waitingBytes : this.overflow.committedBytes) >= this.bufferBytesMax ||
-      this.throttle?.holdsOutput === true
-    );
+    return this.openSocket === null || this.isBufferFull || this.throttle?.holdsOutput === true;
   }
 
   get isBufferFull(): boolean {
@@ -127,13 +122,17 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
 
   /** True if a new message cannot enter the output buffer now. */
   get isBehind(): boolean {
-    return this.overflow !== null || this.isFull;
+    return this.line?.isDue === true || this.isFull;
+  }
+
+  openLine(): Line {
+    return (this.line ??= new Line(this));
   }
 
   /** Lets the output pass that of other connections, and refills the buffer. Returns whether that ends `isBehind`. */
   catchUp(): boolean {
     this.io.outbox.hurry(this);
-    this.overflow?.pump();
+    this.line?.pump();
     return !this.isBehind;
   }
 
@@ -145,9 +144,9 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
 
   /** Lets a live QoS 0 message wait behind the full buffer. Returns false if it may not. */
   keepQos0(publication: Publication, retain: number, to: Pick<Subscription, 'ids' | 'group'>): boolean {
-    const overflow = this.mayOverflow ? this.io.overflows.admit(this, publication) : null;
-    overflow?.keep(publication, retain, to.ids, to.group !== null);
-    return overflow !== null;
+    const isKept = this.mayOverflow && this.io.overflows.admits(this, publication);
+    if (isKept) this.openLine().add('overflow', publication, retain, to);
+    return isKept;
   }
 
   /** Counts and reports a QoS 0 message or a batch that the client misses. */
@@ -163,7 +162,7 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
    * all of it.
    */
   sendBatch(batch: Publication, ids: readonly number[] | null): boolean {
-    if (this.overflow !== null && !this.catchUp()) {
+    if (this.line?.isDue && !this.catchUp()) {
       const staysWhole =
         this.throttle === null &&
         batch.expirySeconds < 0 &&
@@ -193,7 +192,6 @@ export abstract class ConnectionOutput extends ConnectionStats implements Reader
     const capacity = Math.min(this.packetBytesMax, this.bufferBytesMax - this.waitingBytes);
     return (
       this.openSocket !== null &&
-      this.overflow === null &&
       bytes <= capacity &&
       batch.passIsV5 === (this.version === 5) &&
       this.aliases === null &&

@@ -1,12 +1,12 @@
 /**
- * Decides which QoS 0 messages may wait behind a full output buffer (overflow.ts) or in a full link.
+ * Decides which QoS 0 messages may wait in a full link, or behind a full output buffer as the *overflow* of a line (line.ts).
  *
  * **Memory.** The node has `limits.burstBytesMax` for them. That amount shrinks in proportion as the queues of QoS 1 and 2
  * fill their own budget, and is given up when the node is short of memory. A thread may use what the other threads leave,
  * and always its equal share. At the limit, the longest overflows of the tenants that hold most lose their newest messages.
  *
  * **Time.** A reader loses its whole overflow when a message has waited there for ten seconds, or when the overflow has
- * not been empty for thirty. A lasting delay would throttle its QoS 1 and 2 messages, whose window waits in the same line.
+ * not been empty for thirty. A lasting delay would hold up its QoS 1 and 2 messages, which wait in the same line.
  *
  * A reader that has lost messages in either way is *slow*. It has only its output buffer until it has kept up for a
  * second, so the messages that it gets are fresh.
@@ -20,7 +20,7 @@ import type { Remote } from '../peers/remote.js';
 import type { MemoryAccount } from '../thread/memory-ledger.js';
 import { type SharedUsage, SINGLE_THREAD } from './admission.js';
 import type { Backpressure } from './backpressure.js';
-import { Overflow, type Reader } from './overflow.js';
+import type { Line, Reader } from './line.js';
 
 /** The longest wait of a message and the highest age of an overflow, in ticks of 100 ms. */
 const WAIT_TICKS_MAX = 100;
@@ -41,6 +41,8 @@ interface OverflowBudgetOptions {
   readonly remote: Remote | undefined;
   readonly sharedUsage: SharedUsage | undefined;
 }
+
+const overflowBytesOf = ({ line }: Reader): number => line?.overflowBytes ?? 0;
 
 export class OverflowBudget {
   /** Time is counted in ticks, so that a pause of this thread makes no reader seem slow. */
@@ -69,7 +71,7 @@ export class OverflowBudget {
     this.shared = sharedUsage;
   }
 
-  /** The memory of the droppable messages in this thread's overflows. */
+  /** The memory of this thread's overflows. */
   get usedBytes(): number {
     return this.account.bytes;
   }
@@ -79,18 +81,17 @@ export class OverflowBudget {
     return this.pressure.memoryPressure === PRESSURE.NONE && !this.slow.has(reader);
   }
 
-  /** Returns the overflow that may take the message, or null. Longer overflows may lose messages to make room for it. */
-  admit(reader: Reader, publication: Publication): Overflow | null {
+  /** Returns whether a reader's overflow may take the message. Longer overflows may lose messages to make room for it. */
+  admits(reader: Reader, publication: Publication): boolean {
     const bytes = ENTRY_BYTES + COPY_BYTES + publication.costBytes;
     if (this.usedBytes + this.linkBytes + bytes > this.nodeBytesMax / this.shared.threads) {
       const targetBytes = this.bytesMax() - bytes;
-      if (targetBytes < 0) return null;
+      if (targetBytes < 0) return false;
       this.reclaim(targetBytes);
-      if (this.slow.has(reader)) return null;
+      if (this.slow.has(reader)) return false;
     }
-    if (reader.overflow !== null) return reader.overflow;
-    this.readers.add(reader);
-    return (reader.overflow = new Overflow(reader, this));
+    if (overflowBytesOf(reader) === 0) this.readers.add(reader);
+    return true;
   }
 
   /** Returns whether the full link to a node may take a further QoS 0 message. */
@@ -122,8 +123,8 @@ export class OverflowBudget {
     for (const reader of this.readers) {
       // A buffer that new messages keep filled never drains, so nothing else may resume the session's other senders.
       reader.resumeSending();
-      if (reader.overflow === null) this.readers.delete(reader);
-      else if (this.isOverdue(reader.overflow)) this.shorten(reader, 0);
+      if (overflowBytesOf(reader) === 0) this.readers.delete(reader);
+      else if (this.isOverdue(reader.line!)) this.shorten(reader, 0);
     }
     const bytesMax = this.bytesMax();
     this.account.bytesMax = this.nodeBytesMax / this.shared.threads;
@@ -131,8 +132,8 @@ export class OverflowBudget {
     this.forgetRecovered();
   }
 
-  private isOverdue({ waitedTicks, openedAtTick }: Overflow): boolean {
-    return waitedTicks > WAIT_TICKS_MAX || this.ticks - openedAtTick > AGE_TICKS_MAX;
+  private isOverdue({ waitedTicks, overflowsSinceTick }: Line): boolean {
+    return waitedTicks > WAIT_TICKS_MAX || this.ticks - overflowsSinceTick > AGE_TICKS_MAX;
   }
 
   private get nodeBytesMax(): number {
@@ -158,8 +159,7 @@ export class OverflowBudget {
   private cut(tenant: string, readers: readonly Reader[], bytesMax: number): void {
     while (this.account.chargeOf(tenant) > bytesMax) {
       let longestBytes = 0;
-      for (const { overflow } of readers)
-        longestBytes = Math.max(longestBytes, overflow?.droppableBytes ?? 0);
+      for (const reader of readers) longestBytes = Math.max(longestBytes, overflowBytesOf(reader));
       // The tenant may still pay for a buffer in which another has copies.
       if (longestBytes === 0) return;
       for (const reader of readers) this.shorten(reader, longestBytes * SHORTENED_SHARE);
@@ -167,8 +167,8 @@ export class OverflowBudget {
   }
 
   private shorten(reader: Reader, bytesMax: number): void {
-    if (reader.overflow === null || reader.overflow.droppableBytes <= bytesMax) return;
-    reader.overflow.shorten(bytesMax);
+    if (overflowBytesOf(reader) <= bytesMax) return;
+    reader.line!.shorten(bytesMax);
     this.markSlow(reader);
   }
 

@@ -129,7 +129,7 @@ export class Sender {
   /**
    * Appends the message to the receiver's output. `retain` and `dup` are the flags to send (0 or 1). Returns false if
    * the message exceeds the client's Maximum Packet Size and so counts as delivered [MQTT-3.1.2-25], or has expired
-   * [MQTT-3.3.2-5]. Neither happens to a message that has passed `approve`.
+   * [MQTT-3.3.2-5].
    */
   send(
     publication: Publication,
@@ -139,16 +139,10 @@ export class Sender {
     dup: number,
     retain: number,
     ids: readonly number[] | null,
-    isApproved = false,
   ): boolean {
     const isV5 = receiver.version === 5;
     // A redelivery is sent even if the message has expired [MQTT-4.3.3-7].
-    if (
-      dup === 0 &&
-      publication.expirySeconds >= 0 &&
-      !isApproved &&
-      this.dropIfExpired(publication, receiver)
-    )
+    if (dup === 0 && publication.expirySeconds >= 0 && this.dropIfExpired(publication, receiver))
       return false;
     receiver.owed?.onSent(publication, qos, retain);
     if (qos === 0 ? publication.retain || retain === 1 : receiver.isOvertaken)
@@ -158,8 +152,7 @@ export class Sender {
       this.hasFullLifetime(publication) &&
       (qos === 0) === (publication.passIdAt === 0);
     if (passes && qos === 0 && this.passThrough(publication, receiver, isV5, retain, ids)) return true;
-    const alias =
-      isV5 && receiver.aliases !== null && !isApproved ? aliasOf(receiver, publicationTopic(publication)) : 0;
+    const alias = isV5 && receiver.aliases !== null ? aliasOf(receiver, publicationTopic(publication)) : 0;
     const subscriptions = isV5 ? ids : null;
     const expiry = isV5 ? publication.remainingSeconds(this.turns.clusterMs()) : -1;
     const { outbox } = this;
@@ -292,29 +285,6 @@ export class Sender {
   /** Returns the buffer in which `reserve` has just allocated that length. */
   private reservedFor(length: number): Buffer {
     return length >= SHARED_BYTES_MIN ? this.outbox.received.bytes : this.outbox.memory.encoded;
-  }
-
-  /** Makes the checks of `send` for a message that is sent later. It will have no alias, which would change its size. */
-  approve(
-    publication: Publication,
-    receiver: Receiver,
-    qos: number,
-    dup: number,
-    ids: readonly number[] | null,
-  ): boolean {
-    if (dup === 0 && this.dropIfExpired(publication, receiver)) return false;
-    const outgoing = this.describe(
-      publication,
-      receiver.version === 5,
-      qos,
-      ids,
-      0,
-      publication.expirySeconds,
-    );
-    const fits = publishLength(outgoing) <= receiver.packetBytesMax;
-    outgoing.topic = outgoing.properties = outgoing.payload = NO_BYTES;
-    if (!fits) this.drop('too_large', publication, receiver);
-    return fits;
   }
 
   private appendBody(publication: Publication, receiver: Receiver, isV5: boolean): void {

@@ -4,8 +4,8 @@ import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
 import { copiesOf } from '../routing/subscriber-list.js';
 import type { Conflation, Viewer } from './conflation.js';
+import { sendPaced } from './join-line.js';
 import { type Change, isConflated, type Position } from './latest-messages.js';
-import { sendQos0 } from './qos0.js';
 import { countDenied, ordinarySubscriptionsTo } from './read-acl.js';
 import type { QueueOwner } from './session-queue.js';
 
@@ -66,7 +66,7 @@ export class ConflatedOutput implements Viewer {
   /** True while a new subscription's SUBACK and retained messages come first. */
   private get isHeld(): boolean {
     const { outputOrder } = this.session;
-    return outputOrder?.isBusy === true && !outputOrder.held.isIdle;
+    return outputOrder?.isBusy === true && !outputOrder.holds.isIdle;
   }
 
   /** Returns whether a message at QoS 0 on this topic would wait for its turn. */
@@ -95,6 +95,17 @@ export class ConflatedOutput implements Viewer {
     if (++this.taken === PARKED_FROM) this.conflation.park(session);
     if (isOwn) this.noteOwn(publication);
     return true;
+  }
+
+  /**
+   * Takes note of a live message without RETAIN that goes ahead through the queue. The queue may drop it, so a retained value that
+   * it replaces here is owed until it is sent.
+   */
+  onQueued({ topic }: Publication, subscription: Subscription): void {
+    const slot = this.position?.latest.byTopic.get(topic!.name);
+    const value = slot?.replacedValue;
+    if (value && value.seq > Math.max(this.seqBefore(subscription), this.position!.passedSeqOf(slot)))
+      this.session.owe(topic!.name, value);
   }
 
   /** Notes a message that the session has published, because it may be kept for other sessions. */
@@ -161,8 +172,7 @@ export class ConflatedOutput implements Viewer {
   private hasRoom({ isSlow }: Position): boolean {
     const { session } = this;
     const { connection } = session;
-    const isFree = session.canWrite() && connection.overflow === null;
-    if (isFree && this.window.freeBytes(isSlow ? WINDOW_SHARE : 1) > 0) return true;
+    if (session.queue.canSendNow(0) && this.window.freeBytes(isSlow ? WINDOW_SHARE : 1) > 0) return true;
     const isOpen = connection.openSocket !== null && !connection.throttle?.holdsOutput;
     return isOpen && this.creditBytes > 0 && this.window.allowsShare;
   }
@@ -189,7 +199,7 @@ export class ConflatedOutput implements Viewer {
       change.waiting--;
       this.creditBytes = Math.max(0, this.creditBytes - copy.topicBytes.length - copy.payloadBytes);
       session.retainedFeed?.seen.note(copy, subscription.ids);
-      sendQos0(session, copy, subscription);
+      sendPaced(session, copy, subscription);
     }
   }
 

@@ -1,6 +1,7 @@
 import { hashBytes } from '../../../common/topic/hash.js';
 import { hashOfPayload, MESSAGE_KEYS } from '../message/payload-hash.js';
 import type { Publication } from '../message/publication.js';
+import type { Subscription } from '../message/subscription.js';
 
 /** Beyond this, the oldest messages are forgotten. Most of them have no second copy; the others are delivered twice. */
 export const MESSAGES_MAX = 16_384;
@@ -37,9 +38,9 @@ export class CopyBalance {
     return nowMs >= this.closedMs + (this.balances.size === 0 ? 0 : KEPT_MS);
   }
 
-  /** Returns whether to send a live copy. `ids` are the subscription identifiers of its counterpart in the inbox. */
-  admitsLive(publication: Publication, ids: readonly number[] | null): boolean {
-    return this.add(keyOf(publication, ids), 1);
+  /** Returns whether to send a live copy. `counterpart` is the subscription whose copy from the inbox it replaces, if any. */
+  admitsLive(publication: Publication, counterpart: Pick<Subscription, 'ids'> | undefined): boolean {
+    return counterpart === undefined || this.add(keyOf(publication, counterpart.ids), 1);
   }
 
   /** Returns whether to send a copy from the inbox. */

@@ -109,7 +109,7 @@ class Move {
     this.publisher = new MovePublisher(session.dispatcher, publication => this.onResponse(publication));
     this.unsent = new SendQueue(session);
     if (session.connection.policy.limits.connectedQueuesBytesMax > 0) this.unsent.useBudget(budget);
-    for (const message of messages) this.unsent.push(message);
+    for (const message of messages) this.unsent.add(message, 0);
   }
 
   get count(): number {

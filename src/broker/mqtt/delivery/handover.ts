@@ -4,9 +4,8 @@ import { matches, overlaps } from '../../../common/topic/topic.js';
 import type { Publication } from '../message/publication.js';
 import { merge, type Subscription } from '../message/subscription.js';
 import { CopyBalance } from './copy-balance.js';
-import { HeldCopies, type HeldCopy } from './held-copies.js';
 import type { InboxQueue } from './inbox-queue.js';
-import { joinLine } from './line.js';
+import { joinLine } from './join-line.js';
 import { subscriptionsTo } from './read-acl.js';
 import type { QueueOwner } from './session-queue.js';
 
@@ -50,7 +49,6 @@ export class Handover {
   private readonly store: Effect;
   /** The states of steps 1 and 2, of step 3, and of step 4. The end of the connection ends any of them. */
   private state: 'noting' | 'holding' | 'storing' | 'ended' = 'noting';
-  private readonly held: HeldCopies;
   private readonly waiting: (() => void)[] = [];
 
   /** The shard's index must already have the new subscriptions. */
@@ -58,7 +56,6 @@ export class Handover {
     const { session } = queue;
     this.session = session;
     this.queue = queue;
-    this.held = new HeldCopies(session);
     this.balance = this.queue.copyBalance ??= new CopyBalance();
     this.replaced = replaced;
     this.store = store;
@@ -102,7 +99,7 @@ export class Handover {
 
   private leave(done: () => void): void {
     this.state = 'ended';
-    this.held.take();
+    this.session.connection.line?.takeMoving(this);
     this.queue.handover = null;
     done();
     for (const proceed of this.waiting.splice(0)) proceed();
@@ -141,19 +138,21 @@ export class Handover {
     if (old === undefined || (old.qos === 0) === (subscription.qos === 0)) return false;
     const stored = old.qos === 0 ? subscription : old;
     const counterpart = this.hasEqualCopy(subscription, topic, stored.ids) ? undefined : stored;
-    if (old.qos === 0) this.send({ publication, subscription: old, counterpart });
-    else if (this.state !== 'noting') this.hold({ publication, subscription, counterpart });
+    if (old.qos === 0) this.send(publication, old, counterpart);
+    else if (this.state !== 'noting') this.hold(publication, subscription, counterpart);
     return true;
   }
 
   /** All held copies pass when they reach a bound. */
-  private hold(copy: HeldCopy): void {
-    const { held } = this;
-    const { queueMessagesMax, queueBytesMax } = this.session.connection.policy.limits;
-    const fits = held.count + 1 < queueMessagesMax && held.bytes + copy.publication.costBytes < queueBytesMax;
-    if (fits && held.add(copy)) return;
+  private hold(publication: Publication, to: Subscription, counterpart: Subscription | undefined): void {
+    const { connection, io, tenant } = this.session;
+    const { queueMessagesMax, queueBytesMax } = connection.policy.limits;
+    const { movingCount = 0, movingBytes = 0 } = connection.line ?? {};
+    const fits = movingCount + 1 < queueMessagesMax && movingBytes + publication.costBytes < queueBytesMax;
+    if (fits && io.heldMemory.admits(publication.costBytes, tenant.name))
+      return void joinLine(this.session, publication, to, 0, { mover: this, counterpart });
     this.sendHeld();
-    this.send(copy);
+    this.send(publication, to, counterpart);
   }
 
   /**
@@ -188,12 +187,13 @@ export class Handover {
   }
 
   private sendHeld(): void {
-    for (const held of this.held.take()) this.send(held);
+    this.session.connection.line?.endMove(this, ({ copy, move }) =>
+      this.balance.admitsLive(copy, move!.counterpart),
+    );
   }
 
-  private send({ publication, subscription, counterpart }: HeldCopy): void {
-    if (counterpart !== undefined && !this.balance.admitsLive(publication, counterpart.ids)) return;
-    joinLine(this.session, publication, subscription, 0);
+  private send(publication: Publication, to: Subscription, counterpart: Subscription | undefined): void {
+    if (this.balance.admitsLive(publication, counterpart)) joinLine(this.session, publication, to, 0);
   }
 }
 

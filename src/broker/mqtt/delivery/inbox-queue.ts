@@ -9,6 +9,7 @@ import { EntryHead, isReferenceAt } from '../../../common/contract/queue-entry.j
 import type { DueRepair } from '../../../common/contract/queue-repair.js';
 import { awaitsRetained, OPTION } from '../../../common/contract/subscription.js';
 import { PUBREL } from '../../codec/codec.js';
+import { takePlace } from '../connection/line.js';
 import type { LocalGroup } from '../message/local-group.js';
 import { isLookedUp } from '../message/looked-up.js';
 import type { Publication } from '../message/publication.js';
@@ -56,8 +57,8 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
   qos2SentMs: number;
   private waiting = NO_DELIVERIES;
   private head = 0;
-  /** The live messages that retained ones may pass (held-messages.ts). */
-  private overtaken: Fifo<StoredDelivery> | null = null;
+  /** The live messages that retained ones may pass (retained/holds.ts). */
+  private held: Fifo<StoredDelivery> | null = null;
   /** The inbox has pushed or skipped every message up to this sequence number. */
   private pushedSeq = 0;
   /** Null until the inbox has skipped a message that no earlier connection has sent. */
@@ -218,7 +219,7 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
 
   /** Returns whether the messages up to a mark have been sent or held. */
   hasReached({ lastSeq, dueMs }: QueueMark): boolean {
-    if (Math.max(this.sentSeq, this.session.outputOrder?.held.lastSeq ?? 0) >= lastSeq) return true;
+    if (Math.max(this.sentSeq, this.session.outputOrder?.holds.lastSeq ?? 0) >= lastSeq) return true;
     if (this.nextToSend !== undefined) return false;
     return this.pushedSeq >= lastSeq || this.session.turns.monotonicMs() >= dueMs;
   }
@@ -270,7 +271,8 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
     if (this.isEmpty) {
       if (!this.sendPushed(seq, reader)) return false;
     } else {
-      if (this.extraCredit === 0 || isReferenceAt(reader)) return false;
+      if (this.extraCredit === 0 || isReferenceAt(reader) || this.session.connection.line !== null)
+        return false;
       if (!(this.prefetched ??= new Prefetched(this.all)).push(seq, reader)) return false;
       this.waitingCredit += creditFor(reader.remaining);
     }
@@ -310,7 +312,8 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
 
   private unpackOne(prefetched: Prefetched): true {
     const entry = this.all.readEntry(prefetched.entry);
-    this.addWaiting(prefetched.seq, entry);
+    // The message was prefetched before the present line began.
+    this.addWaiting(prefetched.seq, entry, 0);
     this.all.cache.settle(entry.message);
     this.waitingCredit -= prefetched.shift();
     return true;
@@ -333,13 +336,13 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
   add(seq: number, entry: PushedEntry): void {
     this.unpackAll();
     this.onArrived(seq);
-    this.addWaiting(seq, entry);
+    this.addWaiting(seq, entry, takePlace());
   }
 
-  private addWaiting(seq: number, entry: PushedEntry): void {
+  private addWaiting(seq: number, entry: PushedEntry, place: number): void {
     this.all.cache.hold(entry.message);
     this.waitingCredit += entry.credit;
-    const delivery = new StoredDelivery(seq, entry);
+    const delivery = new StoredDelivery(seq, entry, place);
     if (this.waiting === NO_DELIVERIES) this.waiting = [delivery];
     else this.waiting.push(delivery);
   }
@@ -406,7 +409,7 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
     this.prefetched?.abandon();
     this.prefetched = null;
     while (this.head < this.waiting.length) this.forget(this.waiting[this.head++]!);
-    for (const { entry } of this.overtaken?.takeAll() ?? []) this.all.cache.release(entry.message);
+    for (const { entry } of this.held?.takeAll() ?? []) this.all.cache.release(entry.message);
   }
 
   // -- shared groups -----------------------------------------------------------------------------------------
@@ -439,12 +442,18 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
 
   // -- sending -----------------------------------------------------------------------------------------------
 
-  /** Sends waiting messages while the in-flight limit and the socket allow, and pulls more when credit runs low. */
-  pump(): void {
+  override pump(): void {
+    this.sendWaiting();
+    if (!this.isPaused) this.qos0Paths?.onPumped();
+  }
+
+  /** It also pulls more messages when the credit runs low. */
+  sendWaiting(): void {
     const { waiting, session } = this;
     if (this.isPaused) return;
     while ((!this.isEmpty || this.sendPrefetched()) && !this.isWindowFull && session.canWrite()) {
       const next = waiting[this.head]!;
+      if (session.connection.line?.precedes(next.place)) break;
       if (next.isDropped) {
         this.head++;
         this.noteSkipped(next.seq, next.seq);
@@ -463,7 +472,6 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
       }
     }
     if (!session.ended) this.pull(0);
-    this.qos0Paths?.onPumped();
   }
 
   /** Sends the oldest waiting message, or finishes it unsent. Returns false if it must go on waiting. */
@@ -522,20 +530,19 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
   private setAside(delivery: StoredDelivery): true {
     this.head++;
     this.all.cache.hold(delivery.entry.message);
-    (this.overtaken ??= new Fifo()).push(delivery);
+    (this.held ??= new Fifo()).push(delivery);
     return true;
   }
 
   /** Returns the oldest message that was set aside to its place among the waiting ones. */
-  sendOvertaken(): void {
+  putBackHeld(): void {
     const { waiting } = this;
-    const delivery = this.overtaken!.shift()!;
+    const delivery = this.held!.shift()!;
     let at = this.head;
     while (at < waiting.length && waiting[at]!.seq < delivery.seq) at++;
     if (waiting === NO_DELIVERIES) this.waiting = [delivery];
     else waiting.splice(at, 0, delivery);
     this.waitingCredit += delivery.entry.credit;
-    this.pump();
   }
 
   /** Returns false if the client already has this message, or a newer one in place of a retained message. */

@@ -21,12 +21,17 @@ export interface Change {
   isReplaced: boolean;
 }
 
+/** The part of a message with RETAIN that makes its topic owed (retained/owed-topics.ts). */
+export type MissedValue = Pick<Publication, 'arrival' | 'qos' | 'payloadBytes' | 'publishedAtMs'>;
+
 /** The place of a topic. Slots are numbered in the order of their creation, which is the order of a round. */
 interface Slot {
   readonly number: number;
   latest: Change;
   /** The number of the topic's last change of QoS 1 or 2, or 0. */
   queuedSeq: number;
+  /** The topic's last change with RETAIN, if that has QoS 0 and changes without RETAIN have replaced it. */
+  replacedValue: (MissedValue & { readonly seq: number }) | null;
 }
 
 /** Accounts for the subscriptions that will never get a change. */
@@ -44,7 +49,7 @@ export class LatestMessages {
   bytes = 0;
   slots: Slot[] = [];
   slotCount = 0;
-  private readonly byTopic = new Map<string, Slot>();
+  readonly byTopic = new Map<string, Slot>();
   private readonly recent = new Fifo<Change>();
   private recentBytes = 0;
   private ticks = 0;
@@ -95,11 +100,14 @@ export class LatestMessages {
     this.bytes += bytesOf(change);
     const slot = this.byTopic.get(topic);
     if (slot === undefined) {
-      this.slots.push({ number: this.slotCount++, latest: change, queuedSeq: 0 });
+      this.slots.push({ number: this.slotCount++, latest: change, queuedSeq: 0, replacedValue: null });
       this.byTopic.set(topic, this.slots.at(-1)!);
       return change;
     }
     if (copy.qos > 0) slot.queuedSeq = change.seq;
+    if (copy.retain) slot.replacedValue = null;
+    else if (slot.latest.copy.retain && slot.latest.copy.qos === 0)
+      slot.replacedValue = replacedValueOf(slot.latest);
     slot.latest.isReplaced = true;
     if (slot.latest.seq <= this.recentAfterSeq) this.discard(slot.latest);
     return (slot.latest = change);
@@ -139,6 +147,13 @@ export class LatestMessages {
 }
 
 const bytesOf = ({ copy }: Change): number => CHANGE_BYTES + copy.costBytes;
+
+function replacedValueOf({
+  seq,
+  copy: { arrival, qos, payloadBytes, publishedAtMs },
+}: Change): Slot['replacedValue'] {
+  return { seq, arrival, qos, payloadBytes, publishedAtMs };
+}
 
 export function isConflated(filters: readonly string[], { topicBytes }: Publication): boolean {
   for (let i = 0; i < filters.length; i++) if (matchesBytes(filters[i]!, topicBytes)) return true;
@@ -181,6 +196,12 @@ export class Position {
   /** True if the session gets only the latest message of each topic. */
   get isSlow(): boolean {
     return this.round !== null || this.passedSeq < this.latest.recentAfterSeq;
+  }
+
+  /** Returns the number of the last change that the session has passed in a slot. */
+  passedSeqOf({ number }: Slot): number {
+    const stretches = this.round?.[number < this.number ? 'passed' : 'before'].toArray();
+    return stretches?.find(({ end }) => end > number)?.seq ?? this.passedSeq;
   }
 
   /** Takes the next change. Returns undefined if the session has caught up. */

@@ -1,6 +1,7 @@
 import { assert } from '../../../common/base/assert.js';
 import { admissionOf, exceedsStrictLimit } from '../../../common/base/queue-limits.js';
 import { PUBLISH } from '../../codec/codec.js';
+import { NOT_HELD, takePlace } from '../connection/line.js';
 import { takesUnchanged } from '../connection/sender.js';
 import { BATCH_BYTES_MAX } from '../message/batch.js';
 import { packetMemoryMax } from '../message/copy-memory.js';
@@ -12,6 +13,7 @@ import type { Subscription } from '../message/subscription.js';
 import { SHARED_BYTES_MIN } from '../output/output-memory.js';
 import type { GroupMoves } from './group-moves.js';
 import { AWAITING } from './inflight-out.js';
+import { retainOf } from './join-line.js';
 import type { QueueBudget } from './queue-budget.js';
 import { countQueueDrop } from './queue-drop.js';
 import { QueuedBatch } from './queued-batch.js';
@@ -74,16 +76,18 @@ export class MemoryQueue extends SessionQueue {
   }
 
   protected get isEmpty(): boolean {
-    return this.queuedCount === 0;
+    const oldest = this.waiting?.oldest;
+    return oldest === undefined || oldest.place >= this.session.heldFrom(1);
   }
 
-  private get mustWait(): boolean {
-    return this.isWindowFull || !this.isEmpty || !this.session.canWrite();
+  /** Retained messages and those of shared groups pass a hold. */
+  private placeOf(passesHold: boolean): number {
+    return takePlace(passesHold ? this.session.heldFrom(1) : NOT_HELD);
   }
 
-  hasSpareCapacity(costBytes: number, heldCount: number): boolean {
+  hasSpareCapacity(costBytes: number): boolean {
     const { limits } = this.session.connection.policy;
-    const messages = 2 * (this.queuedCount + heldCount);
+    const messages = 2 * this.queuedCount;
     const bytes = 2 * this.queuedBytes;
     if (limits.connectedQueuesBytesMax === 0)
       return admissionOf(limits, messages, bytes, 2 * costBytes) === 'fits';
@@ -96,10 +100,10 @@ export class MemoryQueue extends SessionQueue {
   // -- messages ----------------------------------------------------------------------------------------------
 
   offer(publication: Publication, subscription: Subscription, qos: number): boolean {
-    const retain = subscription.retainAsPublished && publication.retain ? 1 : 0;
-    const { mustWait } = this;
-    if ((mustWait || subscription.group !== null) && this.enqueuePackets(publication, subscription))
-      return true;
+    const retain = retainOf(publication, subscription);
+    const isShared = subscription.group !== null;
+    const mustWait = !this.canSendNow(qos) || (!isShared && this.session.heldFrom(qos) !== NOT_HELD);
+    if ((mustWait || isShared) && this.enqueuePackets(publication, subscription)) return true;
     if (mustWait)
       return this.enqueue(new QueuedMessage(publication.compactCopy(), subscription, qos, retain));
     this.transmit(publication, subscription, qos, retain);
@@ -109,8 +113,8 @@ export class MemoryQueue extends SessionQueue {
   /** Sends or queues a retained message for a new subscription, with RETAIN set [MQTT-3.3.1-8]. */
   offerRetained(publication: Publication, subscription: Subscription, qos: number): void {
     publication.numberArrival();
-    if (this.mustWait) this.enqueue(new QueuedMessage(publication, subscription, qos, 1));
-    else this.transmit(publication, subscription, qos, 1);
+    if (this.canSendNow(qos)) this.transmit(publication, subscription, qos, 1);
+    else this.enqueue(new QueuedMessage(publication, subscription, qos, 1));
   }
 
   offerBatch(batch: Publication, subscription: Subscription): boolean {
@@ -125,7 +129,7 @@ export class MemoryQueue extends SessionQueue {
     const bytes = batch.passEnd - batch.passStart;
     if (subscription.ids !== null || subscription.group !== null || batch.retain || !this.isEmpty)
       return false;
-    if (subscription.qos < batch.qos) return false;
+    if (subscription.qos < batch.qos || connection.line !== null) return false;
     if (this.inflightMax - this.inflightCount < batch.count || !connection.acceptsBatch(batch, bytes))
       return false;
     if (connection.throttle !== null && connection.throttle.outputCapacity(bytes) < batch.count) return false;
@@ -178,7 +182,8 @@ export class MemoryQueue extends SessionQueue {
           !exceedsStrictLimit(limits, beforeLast, waiting.bytes, bytesMax);
     if (!fits) return false;
     const wasEmpty = this.isEmpty;
-    waiting.push(new QueuedBatch(batch, subscription, connection.version === 5));
+    const queued = new QueuedBatch(batch, subscription, connection.version === 5);
+    waiting.add(queued, this.placeOf(subscription.group !== null));
     if (wasEmpty) this.pump();
     if (!this.isEmpty) this.hurryIfFilling();
     return true;
@@ -335,14 +340,15 @@ export class MemoryQueue extends SessionQueue {
       countQueueDrop(session, queued, 'budget');
       return false;
     }
-    waiting.push(queued);
+    waiting.add(queued, this.placeOf(queued.isLookedUp || queued.subscription.group !== null));
     return true;
   }
 
-  pump(): void {
+  sendWaiting(): void {
     const { session, waiting } = this;
-    while (waiting !== null && waiting.count > 0 && !this.isWindowFull && session.canWrite()) {
-      const { oldest } = waiting;
+    while (waiting !== null && !this.isEmpty && !this.isWindowFull && session.canWrite()) {
+      const oldest = waiting.oldest!;
+      if (session.connection.line?.precedes(oldest.place)) break;
       const isPlain =
         oldest instanceof QueuedBatch && !this.checksQueued && session.io.sender.monitor === null;
       if (isPlain && (this.transmitSlice(oldest) || this.transmitNext(oldest))) continue;

@@ -6,16 +6,16 @@ import type { WaitOutcome } from '../../../common/base/wait-group.js';
 import { Message, writeMessage } from '../../../common/contract/message.js';
 import { type LateCopies, QOS0_MODE, type Qos0Mode } from '../../../common/contract/qos0.js';
 import { writeTargetPart } from '../../../common/contract/queue-entry.js';
+import type { Entry } from '../connection/line.js';
 import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
 import type { Publication } from '../message/publication.js';
 import { NONE } from '../message/receivers.js';
 import type { Subscription } from '../message/subscription.js';
 import { LINE } from '../thread/work-limit.js';
 import { CopyBalance } from './copy-balance.js';
-import { HeldCopies, type HeldCopy } from './held-copies.js';
 import type { InboxQueue } from './inbox-queue.js';
 import { changeQos0Mode, markQueueEnd } from './inbox-requests.js';
-import { joinLine } from './line.js';
+import { joinLine } from './join-line.js';
 import { ReaderLag } from './reader-lag.js';
 import type { QueueOwner } from './session-queue.js';
 
@@ -100,7 +100,6 @@ export class Qos0Paths {
   private readonly firstOwnSeq: number;
   /** The mode that the inbox has, or is about to get. */
   private mode: Qos0Mode;
-  private readonly held: HeldCopies;
   /** Continues the SUBSCRIBE or UNSUBSCRIBE that waits for the end of the return. */
   private delayedChange: (() => void) | null = null;
   private changesDueMs = Number.POSITIVE_INFINITY;
@@ -109,7 +108,6 @@ export class Qos0Paths {
     this.firstOwnSeq = firstOwnSeq;
     this.queue = queue;
     this.session = queue.session;
-    this.held = new HeldCopies(queue.session);
     this.mode = mode;
   }
 
@@ -120,7 +118,7 @@ export class Qos0Paths {
 
   /** True while the session has left its connection, and has copies that the inbox may lack. */
   get hasLateCopies(): boolean {
-    return this.state.name === 'leaving' && (this.held.count > 0 || this.state.isStoring);
+    return this.state.name === 'leaving' && (this.session.connection.line !== null || this.state.isStoring);
   }
 
   private get returning(): Returning {
@@ -139,10 +137,16 @@ export class Qos0Paths {
     if (discards && subscription.group === null) return true;
     const bytesMax = session.ended ? LATE_BYTES_MAX : session.connection.policy.limits.queueBytesMax;
     const counterpart = subscription.group === null ? subscription : undefined;
-    if (this.held.bytes < bytesMax && this.held.add({ publication, subscription, counterpart })) return true;
+    const fits = (session.connection.line?.movingBytes ?? 0) < bytesMax;
+    if (fits && session.io.heldMemory.admits(publication.costBytes, session.tenant.name))
+      return joinLine(session, publication, subscription, 0, { mover: this, counterpart });
     session.connection.dropQos0(publication);
     if (counterpart !== undefined) session.onMissed(publication);
     return true;
+  }
+
+  private takeHeld(isTaken?: (entry: Entry) => boolean): Entry[] {
+    return this.session.connection.line?.takeMoving(this, isTaken) ?? [];
   }
 
   /** Notes a QoS 0 copy that is sent from the inbox. */
@@ -204,7 +208,7 @@ export class Qos0Paths {
     assert(this.mode === QOS0_MODE.QUEUED, 'live copies are discarded only while the inbox has them too');
     returning.name = 'catching-up';
     returning.balance = new CopyBalance();
-    this.held.take(({ counterpart }) => counterpart !== undefined);
+    this.takeHeld(({ move }) => move!.counterpart !== undefined);
     this.whenSent(lastSeq, () =>
       markQueueEnd(queue, end => {
         if (this.session.ended) return;
@@ -251,8 +255,7 @@ export class Qos0Paths {
     );
     this.state = LIVE;
     if (lag.isSlow) session.io.overflows.markSlow(session.connection);
-    for (const { publication, subscription } of unsentOf(this.held.take(), balance))
-      joinLine(session, publication, subscription, 0);
+    session.connection.line?.endMove(this, isUnsentBy(balance));
     this.followSetting();
     this.releaseChanges();
     session.turns.endTurn();
@@ -302,17 +305,17 @@ export class Qos0Paths {
 
   /** Call it when the session has ended, and before its subscriptions are removed. */
   leave(persists: boolean): void {
-    const { session, queue, state, held } = this;
+    const { session, queue, state } = this;
     assert(session.ended && (state === LIVE || isReturning(state)), 'a session leaves once, after its end');
     const comparedSeq = this.isMoving ? queue.nextSeqToSend : undefined;
     const subscriptions = session.subscriptions.where(({ group }) => group === null);
     const keeps = this.mode === QOS0_MODE.LIVE && persists && subscriptions.length > 0;
     const balance = isReturning(state) ? state.balance : undefined;
     const isQueued = keeps || this.mode === QOS0_MODE.QUEUED;
-    const lost = held.take(({ counterpart }) => counterpart === undefined || !isQueued);
-    session.drops.count('session_gone', unsentOf(lost, balance).length);
+    const lost = this.takeHeld(({ move }) => move!.counterpart === undefined || !isQueued);
+    session.drops.count('session_gone', lost.filter(isUnsentBy(balance)).length);
     this.state = LEFT;
-    if (!keeps) return void held.take();
+    if (!keeps) return void this.takeHeld();
     const untilMs = session.turns.monotonicMs() + LEAVING_MS_MAX;
     this.state = { name: 'leaving', balance, untilMs, isStoring: false, deferred: [] };
     session.io.counters.values[LEAVING_SESSIONS]! += 1;
@@ -339,7 +342,7 @@ export class Qos0Paths {
   private storeLate(comparedSeq: number | undefined, firstSeq: number | undefined): void {
     const { session, state } = this;
     assert(state.name === 'leaving', 'the late copies are stored once');
-    const entries = unsentOf(this.held.take(), state.balance).map(entryOf);
+    const entries = this.takeHeld().filter(isUnsentBy(state.balance)).map(entryOf);
     const done = (nextSeq?: number) => {
       if (nextSeq === undefined) session.drops.count('store_unavailable', entries.length, session.identity);
       this.state = LEFT;
@@ -360,12 +363,9 @@ export class Qos0Paths {
   }
 }
 
-/** Returns the held copies that the inbox has not sent. */
-function unsentOf(held: readonly HeldCopy[], balance: CopyBalance | undefined): HeldCopy[] {
-  return held.filter(
-    ({ publication, counterpart }) =>
-      counterpart === undefined || balance?.admitsLive(publication, counterpart.ids) !== false,
-  );
+/** Returns a test for the held copies that the inbox has not sent. */
+function isUnsentBy(balance: CopyBalance | undefined): (entry: Entry) => boolean {
+  return ({ copy, move }) => balance?.admitsLive(copy, move!.counterpart) !== false;
 }
 
 function isReturning(state: State): state is Returning {
@@ -395,13 +395,8 @@ function keepInIndex(session: QueueOwner, subscriptions: readonly Subscription[]
   };
 }
 
-function entryOf({ publication, subscription: { retainAsPublished, ids } }: HeldCopy): Uint8Array {
-  const writer = writeTargetPart(
-    new ByteWriter(128),
-    0,
-    retainAsPublished && publication.retain,
-    ids ?? NONE,
-  );
-  writeMessage(writer, publication.toMessage(new Message()));
+function entryOf({ copy, retain, ids }: Entry): Uint8Array {
+  const writer = writeTargetPart(new ByteWriter(128), 0, retain === 1, ids ?? NONE);
+  writeMessage(writer, copy.toMessage(new Message()));
   return writer.view();
 }

@@ -22,6 +22,8 @@ export class QueuedBatch {
   costBytes: number;
   /** The tick of the `QueueBudget` in which the batch entered its queue. */
   queuedAtTick = 0;
+  /** Its place in the session's line (connection/line.ts). */
+  place = 0;
 
   constructor(batch: Publication, subscription: Subscription, prefersV5: boolean) {
     this.packets = batch.packetCopy(prefersV5);

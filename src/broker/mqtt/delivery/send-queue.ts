@@ -14,6 +14,8 @@ export class QueuedMessage {
   readonly retain: number;
   /** The tick of the `QueueBudget` in which the message entered a queue. */
   queuedAtTick = 0;
+  /** Its place in the session's line (connection/line.ts). */
+  place = 0;
 
   constructor(publication: Publication, subscription: Subscription, qos: number, retain: number) {
     this.publication = publication;
@@ -26,6 +28,7 @@ export class QueuedMessage {
   static of(batch: QueuedBatch, start = batch.start): QueuedMessage {
     const queued = new QueuedMessage(batch.publicationAt(start), batch.subscription, batch.qos, batch.retain);
     queued.queuedAtTick = batch.queuedAtTick;
+    queued.place = batch.place;
     return queued;
   }
 
@@ -54,7 +57,7 @@ export class QueuedMessage {
 export type Entry = QueuedMessage | QueuedBatch;
 
 /**
- * The messages that wait, in order, until a transient session's in-flight window or socket has capacity. Most entries are
+ * The messages that wait, by their places, until a transient session's in-flight window or socket has capacity. Most entries are
  * packets, whose messages become objects only if somebody takes them out or looks at them.
  */
 export class SendQueue {
@@ -79,7 +82,7 @@ export class SendQueue {
     const entries: Entry[] = [];
     while (this.count > 0) entries.push(this.shiftEntry());
     this.budget = budget;
-    for (const entry of entries) this.push(entry);
+    for (const entry of entries) this.add(entry, entry.place);
   }
 
   get oldest(): Entry | undefined {
@@ -110,9 +113,14 @@ export class SendQueue {
     }
   }
 
-  push(entry: Entry): void {
+  add(entry: Entry, place: number): void {
+    const { queue } = this;
     if (this.budget !== null) entry.queuedAtTick = this.budget.ticks;
-    this.queue.push(this.added(entry));
+    entry.place = place;
+    let at = queue.length;
+    while (at > this.head && queue[at - 1]!.place > place) at--;
+    if (at === queue.length) queue.push(this.added(entry));
+    else queue.splice(at, 0, this.added(entry));
   }
 
   private added(entry: Entry): Entry {

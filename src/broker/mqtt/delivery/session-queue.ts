@@ -19,6 +19,7 @@ import { hasConnectedMember } from '../publish/group-probes.js';
 import type { Router } from '../routing/router.js';
 import type { Turns } from '../thread/turns.js';
 import { AWAITING } from './inflight-out.js';
+import type { MissedValue } from './latest-messages.js';
 import type { ReadAcl } from './read-acl.js';
 import { SendWindow } from './send-window.js';
 import type { StoredDelivery, Verdict } from './stored-delivery.js';
@@ -48,12 +49,14 @@ export interface QueueOwner extends Subscriber {
   /** True if a message may have another packet id at each delivery, which no client allows. */
   readonly takesAnyPacketId: boolean;
   canWrite(): boolean;
+  heldFrom(qos: number): number;
   /** Sends the retained messages that an earlier connection has not queued for these subscriptions. */
   resumeRetained(filters: readonly string[]): void;
   /** Is called when the stored queue has dropped a message with RETAIN (retained/repair.ts). */
   onStoredDebt(state: 'announced' | 'due'): void;
   /** Must be called for a dropped message of an ordinary subscription. The last argument is set for one from a lookup. */
   onMissed(publication: Publication, lookedUpFor?: Subscription): void;
+  owe(topic: string, value: MissedValue): void;
   /** Must be called for a message with RETAIN that joins the output without `write`. */
   onRetainedSent(publication: Publication, ids: readonly number[] | null): void;
   /** Returns whether a queued message may be sent from its bytes instead of by `write`. The caller must then send it. */
@@ -97,7 +100,7 @@ interface RetainedFilter {
 /** Holds live messages back until retained ones are sent (retained/output-order.ts). */
 interface OutputGate {
   readonly isBusy: boolean;
-  readonly held: {
+  readonly holds: {
     readonly isIdle: boolean;
     readonly lastSeq: number;
     take(publication: Publication, subscription: Subscription, qos: number): boolean;
@@ -154,6 +157,7 @@ export abstract class SessionQueue extends SendWindow {
   abstract get queuedBytes(): number;
   /** The time of the oldest message that waits to be sent, if there is one. */
   abstract get nextPublishedAtMs(): number | undefined;
+  /** True if no message waits, apart from held ones. */
   protected abstract get isEmpty(): boolean;
 
   /** True if the next QoS 1 or 2 message must wait for an acknowledgement. */
@@ -164,11 +168,12 @@ export abstract class SessionQueue extends SendWindow {
   /** Returns whether a message of this QoS could be sent to the client without waiting. */
   canSendNow(qos: number): boolean {
     const { session } = this;
-    return !session.ended && session.canWrite() && (qos === 0 || (!this.isWindowFull && this.isEmpty));
+    if (session.ended || !session.canWrite() || session.connection.line?.isDue) return false;
+    return qos === 0 || (!this.isWindowFull && this.isEmpty);
   }
 
-  /** Returns whether a message could wait behind `heldCount` others, and leave half of the limits to new messages. */
-  abstract hasSpareCapacity(costBytes: number, heldCount: number): boolean;
+  /** Returns whether a message could wait, and leave half of the limits to new messages. */
+  abstract hasSpareCapacity(costBytes: number): boolean;
 
   // -- messages ----------------------------------------------------------------------------------------------
 
@@ -179,8 +184,13 @@ export abstract class SessionQueue extends SendWindow {
   abstract offer(publication: Publication, subscription: Subscription, qos: number): boolean;
   /** Sends or queues a batch of QoS 1 or 2 in one piece. Returns false if its messages must be offered one by one. */
   abstract offerBatch(batch: Publication, subscription: Subscription): boolean;
-  /** Sends waiting messages as far as the window and the socket allow. */
-  abstract pump(): void;
+  /** Sends waiting messages as far as the window, the socket and the line allow. It may run within a delivery. */
+  abstract sendWaiting(): void;
+
+  /** Sends waiting messages, and continues what has waited for them. */
+  pump(): void {
+    this.sendWaiting();
+  }
 
   /** Continues all output after a packet id has become free, or the socket has drained. */
   resume(): void {

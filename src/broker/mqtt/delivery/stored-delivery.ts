@@ -13,14 +13,17 @@ export interface PushedEntry {
 export class StoredDelivery {
   readonly seq: number;
   readonly entry: PushedEntry;
+  /** Its place in the session's line (connection/line.ts). */
+  readonly place: number;
   /** True if the queue dropped the message before its content was read. The store has counted that. */
   isDropped = false;
 
-  constructor(seq: number, entry: PushedEntry) {
+  constructor(seq: number, entry: PushedEntry, place: number) {
     this.seq = seq;
     this.entry = entry;
+    this.place = place;
   }
 }
 
-/** The inbox's next message is sent, stops the inbox, or is set aside until `InboxQueue.sendOvertaken`. */
+/** The inbox's next message is sent, stops the inbox, or is set aside until `InboxQueue.putBackHeld`. */
 export type Verdict = 'send' | 'wait' | 'held';

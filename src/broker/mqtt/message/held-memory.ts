@@ -2,7 +2,7 @@ import type { MemoryAccount } from '../thread/memory-ledger.js';
 import { CopyMemory, ENTRY_BYTES } from './copy-memory.js';
 import type { Publication } from './publication.js';
 
-/** Counts the live messages that sessions hold behind retained or stored ones. A copy that several hold is counted once. */
+/** Counts the messages in the lines of sessions that are no part of an overflow. A copy that several hold is counted once. */
 export class HeldMemory {
   private readonly account: MemoryAccount;
   private readonly bytesMax: () => number;
@@ -17,20 +17,20 @@ export class HeldMemory {
     this.copies = new CopyMemory(account);
   }
 
-  /** Returns a copy that must be released, or null if the account has no room for the tenant. */
-  hold(publication: Publication, tenant: string): Publication | null {
+  /** Returns whether the account has room for a further message of a tenant. */
+  admits(costBytes: number, tenant: string): boolean {
     this.account.bytesMax = this.bytesMax();
-    if (this.account.bytesMax > 0 && !this.account.admits(tenant, ENTRY_BYTES, publication.costBytes))
-      return null;
-    const copy = publication.compactCopy();
+    return this.account.bytesMax === 0 || this.account.admits(tenant, ENTRY_BYTES, costBytes);
+  }
+
+  add(copy: Publication, tenant: string): void {
     const holders = this.holders.get(copy) ?? 0;
     this.holders.set(copy, holders + 1);
     this.account.charge(tenant, ENTRY_BYTES);
     if (holders === 0) this.copies.add(copy, tenant);
-    return copy;
   }
 
-  release(copy: Publication, tenant: string): void {
+  remove(copy: Publication, tenant: string): void {
     const holders = this.holders.get(copy)! - 1;
     this.account.charge(tenant, -ENTRY_BYTES);
     if (holders > 0) return void this.holders.set(copy, holders);

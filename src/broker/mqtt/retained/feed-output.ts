@@ -3,6 +3,7 @@ import { Fifo } from '../../../common/base/fifo.js';
 import { decodeOrigin } from '../../../common/contract/origin.js';
 import { matches } from '../../../common/topic/topic.js';
 import { isLivePart, isStoredPart } from '../delivery/handover.js';
+import { sendPaced } from '../delivery/join-line.js';
 import { MemoryQueue } from '../delivery/memory-queue.js';
 import { countDenied } from '../delivery/read-acl.js';
 import { isLookedUp, markAsLookedUp } from '../message/looked-up.js';
@@ -52,7 +53,9 @@ export abstract class FeedOutput {
 
   constructor(session: OrderedSession) {
     this.session = session;
-    this.seen = new SeenMessages(session.connection.policy.limits.connectionBufferBytesMax);
+    const { connection, io, tenant } = session;
+    const { connectionBufferBytesMax } = connection.policy.limits;
+    this.seen = new SeenMessages(connectionBufferBytesMax, io.ledger.accounts.missed, tenant.name);
     this.filters = new FeedFilters(session);
   }
 
@@ -65,6 +68,12 @@ export abstract class FeedOutput {
   }
 
   abstract onInserted(outcome: InsertOutcome): void;
+
+  /** Removes the feed from its session. */
+  close(): void {
+    this.seen.release();
+    this.session.retainedFeed = null;
+  }
 
   /** Inserts a message into the inbox, or keeps it for `sendResponded`. */
   protected take(found: Found): void {
@@ -129,11 +138,11 @@ export abstract class FeedOutput {
     if (result === true) return true;
     // A live message that is held would be sent after this one.
     const mayOvertake =
-      session.outputOrder?.held.isIdle === false && start && seen.followsLive(publication, start);
+      session.outputOrder?.holds.isIdle === false && start && seen.followsLive(publication, start);
     if (result !== 'tie' && mayOvertake !== true) return false;
     // A replacement has its own lookup, so a second one on its behalf would send the message twice.
     if (current !== undefined && !this.filters.goesOn(start!.subscription)) return true;
-    return this.filters.postpone(publication, current) || result === 'tie';
+    return this.filters.postpone(publication, current && start!.subscription) || result === 'tie';
   }
 
   /** Sends the messages whose SUBACK has been sent. */
@@ -143,14 +152,14 @@ export abstract class FeedOutput {
       const found = unsent.at(0)!;
       const { publication, start } = found;
       const qos = qosOf(found);
-      // Only a message that has left the overflow settles its topic.
-      if (start.request.repeat !== undefined && session.connection.overflow !== null) return;
+      // Only a message that has left the line settles its topic.
+      if (start.request.repeat !== undefined && session.connection.line?.isDue) return;
       unsent.shift();
       start.request.endMessage();
       if (!this.admit(found)) continue;
       const { subscription } = start;
       if (qos === 0)
-        session.write(publication, 0, 0, 0, 1, subscription.ids); // [MQTT-3.3.1-8]
+        sendPaced(session, publication, subscription, 1); // [MQTT-3.3.1-8]
       else {
         assert(
           session.queue instanceof MemoryQueue,

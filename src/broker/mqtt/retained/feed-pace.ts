@@ -68,7 +68,7 @@ export class FeedPace {
       connection.starved = true;
       // The messages in flight count against the limits of a stored queue.
       if (queue.isStored && qos > 0 && queue.inflightCount >= this.messagesMax) return false;
-      return connection.overflow === null && connection.unsentBytes === 0 && queue.canSendNow(qos);
+      return connection.unsentBytes === 0 && queue.canSendNow(qos);
     }
     const mustYield = conflated?.isSlow || turns.clusterMs() < this.yieldsUntilMs;
     return (queue.canSendNow(qos) && !mustYield) || this.isShareDue(qos);

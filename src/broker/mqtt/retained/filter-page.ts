@@ -36,7 +36,7 @@ export class FilterPage {
   sendTo(session: QueueOwner): number {
     const { connection } = session;
     const { sender } = connection.io;
-    if (!this.isEncodable || connection.overflow !== null || connection.aliases !== null) return 0;
+    if (!this.isEncodable || connection.line?.isDue || connection.aliases !== null) return 0;
     if (sender.monitor !== null) return 0;
     const packets = this.packetsFor(sender, connection.version === 5);
     if (packets.largestBytes > connection.packetBytesMax) return 0;

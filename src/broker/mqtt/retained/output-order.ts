@@ -6,7 +6,7 @@ import type { StoredDelivery, Verdict } from '../delivery/stored-delivery.js';
 import { isLookedUp } from '../message/looked-up.js';
 import type { Publication } from '../message/publication.js';
 import { Step } from '../publish/step.js';
-import { HeldMessages } from './held-messages.js';
+import { Holds } from './holds.js';
 import type { RetainedFeed } from './retained-feed.js';
 
 /** A session whose output is kept in order. */
@@ -126,7 +126,7 @@ export class Resuming extends OrderedStep {
 /**
  * Gives a client's output the order that a broker with a single thread has: CONNACK and the first window of a resumed
  * queue, and then each SUBACK with its retained messages, before the responses to later packets and before the
- * subscription's live messages (held-messages.ts). A device that sleeps at its PUBACK or PINGRESP relies on that.
+ * subscription's live messages (holds.ts). A device that sleeps at its PUBACK or PINGRESP relies on that.
  *
  * Only the output waits. Pipelined SUBSCRIBE packets take effect together, and share their lookups. A step gives way
  *
@@ -140,7 +140,7 @@ export class Resuming extends OrderedStep {
  * A resumed queue is first held for `RESUME_HOLD_MS`, or until the client sends a packet.
  */
 export class OutputOrder {
-  readonly held: HeldMessages;
+  readonly holds: Holds;
   private readonly session: OrderedSession;
   private readonly steps = new Fifo<OrderedStep>();
   private readonly waitMs: number;
@@ -155,7 +155,7 @@ export class OutputOrder {
   constructor(session: OrderedSession) {
     const { silenceMsMax } = session.connection;
     this.session = session;
-    this.held = new HeldMessages(session);
+    this.holds = new Holds(session);
     this.waitMs = silenceMsMax > 0 ? Math.min(WAIT_MS_MAX, silenceMsMax / 3) : WAIT_MS_MAX;
   }
 
@@ -204,7 +204,7 @@ export class OutputOrder {
     if (delivery.seq <= storedQueue!.resumedSeq)
       return this.heldAtPackets === this.session.connection.receivedPackets ? 'wait' : 'send';
     if (!isLookedUp(publication, delivery.entry.head.retain))
-      return this.held.takeStored(delivery, publication);
+      return this.holds.takeStored(delivery, publication);
     // A retained message waits for its SUBACK, unless that waits for a message behind this one.
     const isEarly = retainedFeed?.requestOf(publication)?.step.hasResponded === false;
     const first = this.steps.at(0);
@@ -216,7 +216,7 @@ export class OutputOrder {
     if (session.outputOrder !== this) return;
     const nowMs = session.turns.monotonicMs();
     while (this.overdue < steps.length && steps.at(this.overdue)!.dueMs <= nowMs) this.overdue++;
-    this.held.expire(nowMs);
+    this.holds.expire(nowMs);
     session.turns.atNextTick(this.tick);
     this.advance();
   };
@@ -224,7 +224,7 @@ export class OutputOrder {
   /** Lets everything pass that waits now. */
   release(): void {
     this.overdue = this.steps.length;
-    this.held.expire(Number.POSITIVE_INFINITY);
+    this.holds.expire(Number.POSITIVE_INFINITY);
     this.advance();
   }
 
@@ -232,15 +232,15 @@ export class OutputOrder {
   advance(): void {
     this.mustAdvance = true;
     if (this.isAdvancing) return;
-    const { session, steps, held } = this;
+    const { session, steps, holds } = this;
     this.isAdvancing = true;
     while (this.mustAdvance) {
       this.mustAdvance = false;
-      held.sendDue();
+      holds.sendDue();
       while (steps.length > 0 && (steps.at(0)!.send() || this.overdue > 0)) this.endTurnOf(steps.shift()!);
     }
     this.isAdvancing = false;
-    if (steps.length === 0 && held.isIdle && session.outputOrder === this) session.outputOrder = null;
+    if (steps.length === 0 && holds.isIdle && session.outputOrder === this) session.outputOrder = null;
     session.retainedFeed?.requestPage();
     session.conflated?.pump();
   }
@@ -249,7 +249,7 @@ export class OutputOrder {
     if (this.overdue > 0) this.overdue--;
     step.isOrdered = false;
     step.onLeft();
-    this.held.sendDue();
+    this.holds.sendDue();
     step.endIfDone();
   }
 }

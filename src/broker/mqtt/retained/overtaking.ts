@@ -51,7 +51,7 @@ export class Overtaking {
   }
 }
 
-function mayHaveQueued({ queue, subscriptions, outputOrder, mayHaveOrphans }: QueueOwner): boolean {
+function mayHaveQueued({ queue, subscriptions, mayHaveOrphans }: QueueOwner): boolean {
   if (queue.isStored) return subscriptions.qos0Count < subscriptions.size || mayHaveOrphans;
-  return queue.queuedCount > 0 || outputOrder?.held.isIdle === false;
+  return queue.queuedCount > 0;
 }

@@ -1,24 +1,7 @@
 /**
- * A session has three things that wait for it, and they are sent in this order.
- *
- * 1. **The unwritten bytes** (output/backlog.ts) are encoded, and are never dropped.
- * 2. **The line** has the messages. A message skips each stage that has nothing to wait for.
- *
- *    | stage | a message waits for | it is passed by |
- *    | --- | --- | --- |
- *    | delivery/held-copies.ts | older messages from the inbox, while its path changes | those messages |
- *    | held-messages.ts | the retained messages of a SUBSCRIBE, which wait in retained-feed.ts | those messages |
- *    | delivery/session-queue.ts, in memory or in the store | a packet id | QoS 0, which needs none |
- *    | connection/overflow.ts | room among the unwritten bytes | no message |
- *
- *    The stages are separate lists because the messages that pass one stage must still queue up in the next.
- * 3. **The owed topics** are those whose last message the line has dropped, or has followed with an older one (overtaking.ts).
- *    Their retained values are read from the store, and are sent when nothing waits before them in the line (repair.ts), so
- *    they cannot be outdated. A viewer's conflated topics are owed too, but as a position in an order that the viewers share
- *    (delivery/conflation.ts).
- *
- * Two rules keep the set, wherever the message has waited: a drop or an overtaken message makes its topic owed, and sending a
- * newer message settles the topic. An UNSUBSCRIBE settles what only its subscription was owed.
+ * The topics that a session is owed (connection/line.ts). Two rules keep the set, wherever the message has waited: a drop or an
+ * overtaken message (overtaking.ts) makes its topic owed, and sending a newer message settles the topic. An UNSUBSCRIBE settles
+ * what only its subscription was owed. repair.ts sends the values.
  *
  * The names take at most `connectionBufferBytesMax`, and count in the ledger. Beyond that, and after a drop from a stored
  * queue, the session is owed what has been retained since the first such drop, unless the thread can rule it out
@@ -28,6 +11,7 @@
  */
 import type { StoredDebt } from '../../../common/contract/queue-repair.js';
 import { matches } from '../../../common/topic/topic.js';
+import type { MissedValue } from '../delivery/latest-messages.js';
 import { ordinarySubscriptionsTo } from '../delivery/read-acl.js';
 import { isLookedUp } from '../message/looked-up.js';
 import type { Publication } from '../message/publication.js';
@@ -106,10 +90,7 @@ export class OwedTopics {
   }
 
   /** Must be called for each dropped message with RETAIN. */
-  owe(publication: Publication, lookedUpFor: string | undefined): void {
-    const topic = nameOf(publication);
-    const { qos, payloadBytes, publishedAtMs } = publication;
-    const arrival = publication.numberArrival();
+  owe(topic: string, { arrival, qos, payloadBytes, publishedAtMs }: MissedValue, lookedUpFor?: string): void {
     const old = this.named.get(topic);
     const isOnce = qos === 2 && ordinarySubscriptionsTo(this.session, topic).some(one => one.qos === 2);
     const isLive = lookedUpFor === undefined || (old?.isSuspicion === false && old.lookedUpFor === undefined);

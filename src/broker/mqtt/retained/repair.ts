@@ -4,8 +4,8 @@ import { REPAIR } from '../../../common/contract/queue-repair.js';
 import type { HashKeys } from '../../../common/topic/hash.js';
 import { REASON } from '../../codec/codec.js';
 import { markQueueEnd, type QueueMark, reportRepair } from '../delivery/inbox-requests.js';
+import { sendPaced } from '../delivery/join-line.js';
 import { MemoryQueue } from '../delivery/memory-queue.js';
-import { sendQos0 } from '../delivery/qos0.js';
 import { ordinarySubscriptionsTo } from '../delivery/read-acl.js';
 import { markAsLookedUp } from '../message/looked-up.js';
 import { Publication } from '../message/publication.js';
@@ -79,10 +79,10 @@ export class Repair extends OwedTopics {
   /** Takes the next step for which the session has room. */
   pump(): void {
     const { session, named, values } = this;
-    const { queue, connection, retainedFeed } = session;
+    const { queue, retainedFeed } = session;
     if (this.awaitsReply || session.outputOrder !== null || queue.qos0Paths?.isMoving) return;
     while (values.length > 0 && this.send(values.at(-1)!)) values.pop();
-    if (values.length > 0 || connection.overflow !== null || !session.canWrite()) return;
+    if (values.length > 0 || !queue.canSendNow(0)) return;
     if (named.size > 0) this.read();
     if (!queue.canSendNow(1) || retainedFeed?.hasLookups || this.awaitsReply) return;
     if (this.isIncomplete && this.stored === 'none') this.disconnect();
@@ -135,7 +135,7 @@ export class Repair extends OwedTopics {
     const copies = !debt.isCovered && isOwed(debt, message) ? this.copiesFor(topic, debt, value) : [];
     // Like a live message, a value at QoS 0 passes the queue. A deletion may have had any QoS, and may wait there itself.
     const followsQueue = (message === undefined || value.qos > 0) && copies.some(({ qos }) => qos > 0);
-    if (session.connection.overflow !== null || !session.canWrite()) return false;
+    if (!queue.canSendNow(0)) return false;
     if ((followsQueue || debt.isCovered) && !(storedQueue?.hasReached(this.mark!) ?? queue.canSendNow(1)))
       return false;
     // The inbox brings each value of QoS 1 or 2, but nothing that is absent.
@@ -147,7 +147,7 @@ export class Repair extends OwedTopics {
     if (debt.lookedUpFor !== undefined) markAsLookedUp(value);
     for (const subscription of copies) {
       const qos = Math.min(value.qos, subscription.qos);
-      if (qos === 0) sendQos0(session, value, subscription);
+      if (qos === 0) sendPaced(session, value, subscription);
       else if (passesInbox) storedQueue.sendUnqueued(value, subscription);
       else if (!value.retain && queue instanceof MemoryQueue) queue.offerRetained(value, subscription, qos);
       else queue.offer(value, subscription, qos);

@@ -188,7 +188,7 @@ export class RetainedFeed extends FeedOutput implements PageReader {
     const { current } = this;
     if (current.length === 0) {
       if (!this.filters.isEmpty || this.inInbox.size + session.queue.queuedCount > 0) return;
-      if (!this.filters.hasTies) session.retainedFeed = null;
+      if (!this.filters.hasTies) this.close();
       else if (session.outputOrder === null) this.takeTies();
       return;
     }
@@ -272,7 +272,7 @@ export class RetainedFeed extends FeedOutput implements PageReader {
       if (this.mayOvertakeInbox(fresh) || this.repeatsInserted(kept)) this.awaitQueue(kept);
       else this.takePage(kept);
     };
-    if (session.outputOrder?.held.isIdle !== false) this.seen.trim();
+    if (session.outputOrder?.holds.isIdle !== false) this.seen.trim();
     this.seen.watch(() => page.map(topicOf), this.queuedTopics);
     this.state = { name: 'flushing' };
     if (this.seen.isIncomplete) this.confirm(page, [], proceed);

@@ -1,6 +1,7 @@
-import { hashOfPayload } from '../message/payload-hash.js';
+import { hashOfContent } from '../message/payload-hash.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
+import type { MemoryAccount } from '../thread/memory-ledger.js';
 import type { Start } from './retained-request.js';
 
 /** The approximate memory of a note. */
@@ -39,8 +40,11 @@ export class SeenMessages {
   /** The keys of the messages that the session has published to its own subscriptions, oldest first. */
   private own: Set<string> | null = null;
 
-  /** The most topics that are noted unless they are watched, and the most own messages. */
+  /** So many topics and own messages are always noted. Further topics need room in the account, unless they are watched. */
   private readonly countMax: number;
+  private readonly account: MemoryAccount;
+  private readonly tenant: string;
+  private chargedBytes = 0;
   /** No message of QoS 2 before this time lacks its note. */
   private qos2LackedMs = Number.POSITIVE_INFINITY;
   /** The topics of the feed's page, and of its messages in the queue. The former are listed only when they are needed. */
@@ -49,8 +53,25 @@ export class SeenMessages {
   /** The topics that are noted only because they are watched, or their messages are held. */
   private watched: string[] = [];
 
-  constructor(bytesMax: number) {
+  constructor(bytesMax: number, account: MemoryAccount, tenant: string) {
     this.countMax = Math.ceil(bytesMax / NOTE_BYTES);
+    this.account = account;
+    this.tenant = tenant;
+  }
+
+  /** Returns false if the account has no room for the note of a topic. */
+  private charge(topic: string): boolean {
+    const bytes = NOTE_BYTES + topic.length;
+    if (!this.account.fits(this.tenant, this.chargedBytes, bytes)) return false;
+    this.account.charge(this.tenant, bytes);
+    this.chargedBytes += bytes;
+    return true;
+  }
+
+  /** Must be called when the feed ends. */
+  release(): void {
+    this.account.charge(this.tenant, -this.chargedBytes);
+    this.chargedBytes = 0;
   }
 
   /** Returns whether a message of QoS 2 is newer than a subscription, and may have come live without a note. */
@@ -97,8 +118,7 @@ export class SeenMessages {
     const last = latest.get(topic);
     // The inbox lags behind the live path, so its message may be older than the one that is noted.
     if (last !== undefined && atMs < last.atMs) return;
-    // Messages of QoS 2 have further room, because they must not be repeated.
-    if (last === undefined && latest.size >= this.countMax * (publication.qos === 2 ? 2 : 1)) {
+    if (last === undefined && latest.size >= this.countMax && !this.charge(topic)) {
       this.isIncomplete = true;
       if (publication.qos === 2) this.qos2LackedMs = Math.min(this.qos2LackedMs, atMs);
       if (!isHeld && !this.isWatched(topic)) return;
@@ -106,7 +126,7 @@ export class SeenMessages {
     }
     const copies = last?.atMs === atMs ? last.copies : [];
     const count = seq === 0 ? ++this.liveCount : 0;
-    if (copies.push({ hash: hashOfPayload(publication), ids, seq, count }) > COPIES_MAX) copies.shift();
+    if (copies.push({ hash: hashOfContent(publication), ids, seq, count }) > COPIES_MAX) copies.shift();
     latest.set(topic, { atMs, copies });
   }
 
@@ -136,7 +156,7 @@ export class SeenMessages {
   supersedes(publication: Publication, start: Start | undefined, current?: Subscription): boolean | 'tie' {
     const seen = this.latest?.get(publication.topicBytes.toString('utf8'));
     if (seen === undefined) return false;
-    const own = hashOfPayload(publication);
+    const own = hashOfContent(publication);
     const last = seen.copies.at(-1)!;
     // A message that its publisher has sent again is retained with a later time than its live copy.
     if (publication.publishedAtMs > seen.atMs && own !== last.hash) return false;
@@ -169,5 +189,5 @@ function precedes({ count, seq }: LiveCopy, { liveCount, firstSeq }: Start): boo
 
 /** Identifies a message by what its live form and its retained form have in common. */
 export function keyOf(publication: Publication): string {
-  return `${publication.publishedAtMs} ${hashOfPayload(publication)} ${publication.topicBytes.toString('utf8')}`;
+  return `${publication.publishedAtMs} ${hashOfContent(publication)} ${publication.topicBytes.toString('utf8')}`;
 }

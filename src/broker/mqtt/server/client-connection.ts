@@ -266,12 +266,8 @@ export class ClientConnection extends Connection implements WorkWaiter {
   }
 
   resumeSending(): void {
-    this.overflow?.pump();
+    this.line?.pump();
     this.session?.resumeSending();
-  }
-
-  onMissed(publication: Publication): void {
-    this.session?.onMissed(publication);
   }
 
   onCrossing(publication: Publication, qos: number, retain: number): void {
@@ -368,7 +364,7 @@ export class ClientConnection extends Connection implements WorkWaiter {
   }
 
   private onClosed(willPolicy: WillPolicy, isHealthCheck = false): void {
-    this.overflow?.close();
+    this.line?.close();
     this.io.connectBudget.release(this);
     this.openSocket = null;
     this.stopped = true;

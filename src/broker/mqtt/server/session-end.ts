@@ -234,6 +234,7 @@ function removeSession(session: Session): void {
   queue.close();
   session.conflated?.leave();
   session.repair?.close();
+  session.retainedFeed?.seen.release();
   dispatcher.gates.onEnded(session);
   session.outputOrder?.release();
   assert(session.subscriptions.size === 0, 'an ended session has no subscriptions');

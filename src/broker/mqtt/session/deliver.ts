@@ -1,7 +1,6 @@
 /** A session as the `Subscriber` to which messages are dispatched. message/subscriber.ts describes the functions. */
 
-import { joinLine } from '../delivery/line.js';
-import { deliverQos0 } from '../delivery/qos0.js';
+import { deliverQos0, joinLine } from '../delivery/join-line.js';
 import { countDenied } from '../delivery/read-acl.js';
 import type { Publication } from '../message/publication.js';
 import type { SharedDelivery } from '../message/subscriber.js';
@@ -32,6 +31,7 @@ export function deliverTo(
   if (publication.origin !== null && isStoredByTap(session, publication)) return true;
   if (session.queue.qos0Paths?.take(publication, subscription)) return true;
   if (effective === 0 && session.conflated?.take(publication, isOwn)) return true;
+  if (effective > 0 && !retain) session.conflated?.onQueued(publication, subscription);
   return joinLine(session, publication, subscription, effective);
 }
 

@@ -11,11 +11,13 @@ import { PUBCOMP, REASON } from '../../codec/codec.js';
 import type { PublishAcl } from '../auth/publish-acl.js';
 import type { Connection } from '../connection/connection.js';
 import type { Io } from '../connection/connection-output.js';
+import { NOT_HELD } from '../connection/line.js';
 import type { AuthVersions } from '../connection/listener-access.js';
 import type { SendOptions } from '../connection/sender.js';
 import { ConflatedOutput } from '../delivery/conflated-output.js';
 import { InboxQueue } from '../delivery/inbox-queue.js';
 import { releaseReceived } from '../delivery/inbox-requests.js';
+import type { MissedValue } from '../delivery/latest-messages.js';
 import { MemoryQueue } from '../delivery/memory-queue.js';
 import type { ReadAcl } from '../delivery/read-acl.js';
 import type { SessionQueue } from '../delivery/session-queue.js';
@@ -456,17 +458,16 @@ export class Session extends Publisher implements WatchedSession {
   }
 
   hasCapacity(qos: number): boolean {
-    if (this.connection.overflow !== null) return false;
     return this.queue.canSendNow(qos) && (qos === 0 || this.queue.freeForShared > 0);
   }
 
   hasSpareCapacity(costBytes: number): boolean {
-    return this.queue.hasSpareCapacity(costBytes, 0);
+    return this.queue.hasSpareCapacity(costBytes);
   }
 
   hasShortQueue(bytesMax: number): boolean {
     const { queue } = this;
-    return queue.queuedCount === 0 || (queue.queuedBytes < bytesMax && queue.hasSpareCapacity(0, 0));
+    return queue.queuedCount === 0 || (queue.queuedBytes < bytesMax && queue.hasSpareCapacity(0));
   }
 
   resumeRetained(filters: readonly string[]): void {
@@ -492,7 +493,12 @@ export class Session extends Publisher implements WatchedSession {
     const isState = publication.retain || lookedUpFor !== undefined;
     if (!isState || !this.mayBeOwed) return;
     this.sessions.overtaking.note(this, publication);
-    this.openRepair().owe(publication, lookedUpFor?.filter);
+    publication.numberArrival();
+    this.owe(publication.topicBytes.toString('utf8'), publication, lookedUpFor?.filter);
+  }
+
+  owe(topic: string, value: MissedValue, lookedUpFor?: string): void {
+    if (this.mayBeOwed) this.openRepair().owe(topic, value, lookedUpFor);
   }
 
   private get mayBeOwed(): boolean {
@@ -538,6 +544,10 @@ export class Session extends Publisher implements WatchedSession {
     return false;
   }
 
+  heldFrom(qos: number): number {
+    return this.outputOrder === null ? NOT_HELD : this.outputOrder.holds.from[Math.min(qos, 1)]!;
+  }
+
   get inflightLimit(): number {
     return this.connection.policy.limits.inflightOutboundMax;
   }
@@ -563,14 +573,10 @@ export class Session extends Publisher implements WatchedSession {
     retain: number,
     ids: readonly number[] | null,
   ): boolean {
-    const { overflow } = this.connection;
     if (publication.retain) {
       if (dup === 0 && !this.sessions.statuses.admits(this, publication, qos, ids)) return false;
     } else if (publication.topic === null && retain === 0) this.onQueuedUnretained(publication);
-    const isSent =
-      overflow === null
-        ? this.io.sender.send(publication, this.connection, qos, packetId, dup, retain, ids)
-        : overflow.commit(publication, qos, packetId, dup, retain, ids);
+    const isSent = this.io.sender.send(publication, this.connection, qos, packetId, dup, retain, ids);
     if (isSent && (publication.retain || retain === 1))
       this.onRetainedSent(publication, ids, qos === 2 && dup === 1);
     return isSent;
@@ -597,8 +603,8 @@ export class Session extends Publisher implements WatchedSession {
 
   takesBytes(bytes: Uint8Array, { retain, topicStart, topicEnd, publishedAtMs }: MessageHead): boolean {
     const { statuses, overtaking } = this.sessions;
-    const { overflow, owed, isOvertaken } = this.connection;
-    if (overflow !== null || owed !== null) return false;
+    const { owed, isOvertaken } = this.connection;
+    if (owed !== null) return false;
     if (isOvertaken && overtaking.find(this, bytes, topicStart, topicEnd, publishedAtMs) !== 'none')
       return false;
     if (retain) return statuses.ignores(this, bytes, topicStart, topicEnd);

@@ -24,6 +24,7 @@ export function checkCaughtUp(session: OrderedSession, done: (isCaughtUp: boolea
     !session.ended &&
     session.outputOrder === null &&
     session.retainedFeed === null &&
+    session.connection.line === null &&
     !queue.qos0Paths?.isMoving;
   if (storedQueue === null || !isFree()) return done(isFree() && queue.queuedCount === 0);
   markQueueEnd(storedQueue, mark => {

@@ -153,7 +153,7 @@ export class Subscribing extends Control {
       : !isNew && inheritLookup(session, old, subscription);
     const { liveCount } = session.retainedFeed!.seen;
     const start = { request: this.retained!, subscription, liveCount, firstSeq: undefined, cursor: NO_BYTES };
-    if (isNew && filter.kind !== 'shared') session.outputOrder?.held.expect(start);
+    if (isNew && filter.kind !== 'shared') session.outputOrder?.holds.expect(start);
     const mark = isMarked ? OPTION.AWAITS_RETAINED : 0;
     return { request, filter, options: options | mark, isNew, getsRetained, index, start };
   }
@@ -240,7 +240,7 @@ export class Subscribing extends Control {
       if (isNew || filter.kind === 'shared') continue;
       // Until now, a live message may have been meant for the subscription that this one replaces.
       start.liveCount = feed.seen.liveCount;
-      session.outputOrder?.held.expect(start);
+      session.outputOrder?.holds.expect(start);
     }
     for (const { options, start } of granted)
       if (awaitsRetained({ options }) && isCurrent(session, start.subscription))

@@ -59,11 +59,14 @@ export class QueueRepairs {
     const isFound = isLookedUp(entry, writer);
     // A new connection skips a message of a lookup unless it has QoS 2, so its topic must stay owed.
     if (isSharedEntry(entry) || (isFound && qosOfEntry(entry) < 2)) return;
-    const { topic, publishedAtMs, hash } = missedOf(messageOf(entry, writer), 0);
+    const { topic, publishedAtMs, hash, isLookedUp: lacksRetain } = missedOf(messageOf(entry, writer), 0);
     const missed = this.missed.get(session, topic, writer);
     if (missed === undefined || publishedAtMs < missed.publishedAtMs) return;
+    // A message without RETAIN leaves no trace if it is displaced, so the debt stays and follows its fate.
+    if (lacksRetain && !isFound && policyOf(session, this.growth.settings).displaces)
+      this.missed.add(session, topic, { ...missed, seq: session.nextSeq, isLookedUp: false }, writer);
     // A lookup may have read an older message of the same millisecond.
-    if (!isFound || publishedAtMs > missed.publishedAtMs || hash === missed.hash)
+    else if (!isFound || publishedAtMs > missed.publishedAtMs || hash === missed.hash)
       this.missed.remove(session, topic, writer);
   }
 

@@ -17,7 +17,7 @@ let publisher: TestClient;
 
 afterEach(() => {
   broker.close();
-  expect(usedBytes()).toBe(0);
+  expect([usedBytes(), broker.shards[0]!.io.ledger.accounts.held.bytes]).toEqual([0, 0]);
 });
 
 function open(limits: BrokerOptions['limits'] = {}, shards = 1): void {
@@ -107,8 +107,43 @@ describe('QoS 0 messages behind a full buffer', () => {
     send('t', [30], { qos: 1, properties: { messageExpiryInterval: 1 } });
     send('t', [31], { qos: 1 });
     broker.advance(3000);
-    expect(readAll(reader)).toEqual(range(32));
+    expect(readAll(reader)).toEqual([...range(30), 31]);
   });
+
+  it.each([undefined, 100])(
+    'pass an older backlog of QoS 1 after a full buffer (session expiry %s)',
+    expiry => {
+      open();
+      const reader = blocked('t', { expiry });
+      send('t', range(200), { qos: 1 });
+      send('t', range(5, 1000));
+      const got = range(3).flatMap(() => readSome(reader));
+      expect(got.filter(number => number >= 1000)).toEqual(range(5, 1000));
+      expect([...got, ...readAll(reader)].filter(number => number < 1000)).toEqual(range(200));
+    },
+  );
+
+  it.each([undefined, 100])(
+    'precede the retained and held messages of a SUBSCRIBE (session expiry %s)',
+    expiry => {
+      open();
+      send('new/a', [100], { retain: true });
+      send('new/b', [101], { retain: true, qos: 1 });
+      const reader = blocked('t', { expiry });
+      send('t', range(40));
+      reader.sendSubscribe('new/#', { qos: 1 });
+      broker.turn(0);
+      for (const number of range(4, 200)) publisher.sendPublish(number < 202 ? 'new/c' : 't', `${number}`);
+      broker.pump();
+      reader.socket.drain();
+      broker.pump();
+      const payloads = reader.socket.packets.flatMap(({ cmd, payload }) =>
+        cmd === 'publish' ? Number(payload) : [],
+      );
+      expect(payloads.filter(number => number !== 101)).toEqual([...range(40), 100, ...range(4, 200)]);
+      expect(payloads).toContain(101);
+    },
+  );
 
   it('do not delay the answer to a ping', () => {
     open();

@@ -229,6 +229,20 @@ describe('a stalled viewer', () => {
     expect(valuesOn(viewer, 'v/1')).toEqual(['2']);
   });
 
+  it.each([
+    ['sends', 10, ['event']],
+    ['drops', 1, ['state']],
+  ])('ends with a retained value or a newer message, if its queue %s that', (_, queueMessagesMax, values) => {
+    open({ limits: { queueMessagesMax, connectedQueuesBytesMax: 0 } });
+    const viewer = stalled(['v/1', 'v/2'], { qos: 1 });
+    send('v/2', 'first', { qos: 1 });
+    send('v/1', 'state', { retain: true });
+    run(3);
+    send('v/1', 'event', { qos: 1 });
+    recover();
+    expect(valuesOn(viewer, 'v/1')).toEqual(values);
+  });
+
   it('gets no message that has expired, that it has published with No Local, or that it has unsubscribed from', () => {
     open();
     const [viewer, other] = [stalled(['v/1', 'v/2', 'v/3'], { nl: true }), stalled(['v/2'])];

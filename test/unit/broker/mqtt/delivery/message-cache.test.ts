@@ -4,10 +4,18 @@ import { OP } from '../../../../../src/common/contract/contract.js';
 import { Broker } from '../../../../support/unit/broker/mqtt/harness.js';
 import { heldBytes } from '../../../../support/unit/common/base/held-bytes.js';
 
+/** A message of this size becomes a body even for two connected clients. */
+const BODY_BYTES = 400_000;
+
 function device(broker: Broker, clientId: string, filter: string, receiveMaximum = 100) {
   const client = broker.connect({ clientId, expiry: 1000, clean: false, properties: { receiveMaximum } });
   client.subscribe(filter, { qos: 2 });
   return client;
+}
+
+/** Leaves two sessions offline, for which the store keeps each large message as a body. */
+function leaveSessions(broker: Broker): void {
+  for (const clientId of ['late', 'later']) device(broker, clientId, 't').cut();
 }
 
 function publish(broker: Broker, topic: string, count: number, bytes: number, qos: 1 | 2 = 1): string[] {
@@ -20,7 +28,7 @@ function publish(broker: Broker, topic: string, count: number, bytes: number, qo
 describe('the stored messages of a thread', () => {
   it.each([1, 2] as const)('are read once for fast, slow and returning devices at QoS %i', qos => {
     const broker = new Broker();
-    device(broker, 'late', 't').cut();
+    leaveSessions(broker);
     const devices = [100, 100, 1, 2].map((window, at) => device(broker, `d${at}`, 't', window));
     const texts = publish(broker, 't', 4, 20_000, qos);
     devices.push(broker.connect({ clientId: 'late', expiry: 1000, clean: false }));
@@ -50,6 +58,7 @@ describe('the stored messages of a thread', () => {
 
   it('reach the other devices if the one that asked for them has left', () => {
     const broker = new Broker();
+    leaveSessions(broker);
     const [first, second] = [...'ab'].map(id => device(broker, id, 't', 1));
     const texts = publish(broker, 't', 2, 20_000);
     broker.hold(broker.storePeer);
@@ -65,7 +74,7 @@ describe('the stored messages of a thread', () => {
     const limits = { queueMessagesMax: 2, queueDropPolicy: 'oldest', connectedQueuesBytesMax: 0 } as const;
     const broker = new Broker({ limits });
     const devices = [...'ab'].map(id => device(broker, id, 't', 1));
-    const [sent, , , ...kept] = publish(broker, 't', 5, 20_000);
+    const [sent, , , ...kept] = publish(broker, 't', 5, BODY_BYTES);
     for (const one of devices) expect(one.receive()).toEqual([sent, ...kept]);
     expect(broker.drops(DROP.QUEUE_FULL)).toBe(2 * 3);
     broker.close();
@@ -74,7 +83,7 @@ describe('the stored messages of a thread', () => {
   it.each(['unsubscribes', 'ends'])('go back to a shared group unread when their member %s', how => {
     const broker = new Broker();
     const [member] = [...'gh'].map(group => device(broker, group, `$share/${group}/t`, 1));
-    const texts = publish(broker, 't', 4, 20_000);
+    const texts = publish(broker, 't', 4, BODY_BYTES);
     const heir = device(broker, 'heir', '$share/g/t');
     if (how === 'ends') broker.connect({ clientId: 'g' });
     else member.unsubscribe('$share/g/t');

@@ -200,6 +200,16 @@ describe.for(['newest', 'oldest'] as const)('a stored queue that drops the %s', 
     expect(read().messages).toEqual([]);
   });
 
+  it('sends a dropped deletion if it has dropped a later message without RETAIN too', () => {
+    const viewer = subscribe({ queueDropPolicy });
+    retain(1, 1);
+    leave(read(viewer, 1));
+    overflowDeletions(1);
+    send('m/0', 2);
+    flood();
+    expect(metersOf(read())).toEqual([['m/0', 0]]);
+  });
+
   it('tells its client once if it has dropped more deletions than it can name', () => {
     leave(subscribe({ queueDropPolicy }));
     overflowDeletions(90, `m${`/${'x'.repeat(1000)}`.repeat(3)}`);

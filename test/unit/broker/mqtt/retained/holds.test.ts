@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest';
 import { Publication } from '../../../../../src/broker/mqtt/message/publication.js';
-import { HeldMessages } from '../../../../../src/broker/mqtt/retained/held-messages.js';
+import { Holds } from '../../../../../src/broker/mqtt/retained/holds.js';
 import { Message } from '../../../../../src/common/contract/message.js';
 
 const publication = Publication.of(Object.assign(new Message(), { topic: Buffer.from('a/x') }));
@@ -12,19 +12,20 @@ function startOf(number: number, filter: string, firstSeq: number) {
 
 // The retained messages of the later SUBSCRIBE do not wait, so they would pass these older messages of their topic.
 it('queued messages do not wait behind a live message for a SUBSCRIBE that they precede', () => {
-  const sendOvertaken = vi.fn();
-  const held = new HeldMessages({
-    storedQueue: { handover: null, sendOvertaken, pump() {} },
+  const putBackHeld = vi.fn();
+  const holds = new Holds({
+    storedQueue: { handover: null, putBackHeld },
+    queue: { pump() {} },
     connection: { policy: { limits: { connectionBufferBytesMax: 2 ** 20 } } },
-    io: { pressure: { mayReadAhead: true }, heldMemory: { hold: (copy: Publication) => copy } },
+    io: { pressure: { mayReadAhead: true }, heldMemory: { admits: () => true } },
     tenant: { name: 'default' },
   });
   const [first, later] = [startOf(1, 'a/+', 1), startOf(2, 'a/#', 3)];
-  for (const start of [first, later]) held.expect(start);
-  expect(held.take(publication, later.subscription, 0)).toBe(true);
+  for (const start of [first, later]) holds.expect(start);
+  expect(holds.take(publication, later.subscription, 0)).toBe(true);
   for (const seq of [1, 2, 3])
-    expect(held.takeStored({ seq, entry: { head: { qos: 1 } } }, publication)).toBe('held');
+    expect(holds.takeStored({ seq, entry: { head: { qos: 1 } } }, publication)).toBe('held');
   first.request.holdsLive = false;
-  held.sendDue();
-  expect(sendOvertaken).toHaveBeenCalledTimes(2);
+  holds.sendDue();
+  expect(putBackHeld).toHaveBeenCalledTimes(2);
 });

@@ -23,6 +23,12 @@ export interface Fault {
 
 const OF_PRODUCT: readonly Fault[] = [
   {
+    about: 'a repair and the second lookup of a SUBSCRIBE both sent a retained message of QoS 2',
+    file: 'test/sim/devices/viewers.test',
+    test: 'if a repair finds it',
+    edits: [edit('src/broker/mqtt/retained/feed-filters', 'if (!this.hasTies)', 'if (true)')],
+  },
+  {
     about: 'the second lookup of a replaced subscription sent its replacement a retained message twice',
     file: 'test/unit/broker/mqtt/retained/same-millisecond.test',
     test: 'a replaced subscription leaves',

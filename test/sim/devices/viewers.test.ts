@@ -93,6 +93,12 @@ function play(seed: number, size: number, name: string): void {
   expect(connected().length).toBeGreaterThan(viewers.length / 2);
 }
 
+it(
+  'a message of QoS 2 comes once if a repair finds it while it waits for a second lookup',
+  { tags: 'slow' },
+  () => play(1557760675, 3, 'queues that drop the oldest'),
+);
+
 it.for(Object.keys(SETTINGS).flatMap(name => [1, 3].map(size => [name, size] as const)))(
   'with %s on %i nodes, viewers end with the true state, never go back within one QoS, and get no message of QoS 2 twice',
   { tags: 'slow' },

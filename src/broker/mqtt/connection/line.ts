@@ -7,8 +7,10 @@
  *    in the store, because they have its limits and need packet ids. Two things change the order:
  *    - QoS 0 passes the queued messages that cannot be sent, because the client may never acknowledge. It also passes an older
  *      backlog after each full buffer.
- *    - A *hold* stops the live messages from some place on, until older ones are sent. Those take the place just before it.
- *      A SUBSCRIBE holds for its retained messages (retained/holds.ts), and a change of path for the inbox's (`Move`).
+ *    - A *hold* stops the live messages from some place on, until the retained messages of a SUBSCRIBE are sent
+ *      (retained/holds.ts). Those take the place just before it.
+ *
+ *    While a persistent session changes between the live path and the inbox, its live copies wait at the very end (`Move`).
  * 3. **The owed topics** (retained/owed-topics.ts) are those whose last message the line has dropped, or has followed with an
  *    older one. Their values are read from the store when nothing waits before them, so they cannot be outdated. A viewer's
  *    conflated topics are owed too, but as a position in an order that the viewers share (delivery/conflation.ts).
@@ -24,15 +26,15 @@ import type { Policy } from '../policy/policy.js';
 import type { ClientName } from './client-log.js';
 import type { Receiver } from './sender.js';
 
-/** The place of a hold that does not exist. */
-export const NOT_HELD = Number.POSITIVE_INFINITY;
+/** The end of a line. A hold that does not exist stands there. */
+export const END_OF_LINE = Number.POSITIVE_INFINITY;
 
 /** Places are even, so that there is room before each. */
 let lastPlace = 0;
 
 /** Returns the place of a message that passes the hold at `heldFrom`. Without one, that is behind all other messages. */
-export function takePlace(heldFrom = NOT_HELD): number {
-  return heldFrom === NOT_HELD ? (lastPlace += 2) : heldFrom - 1;
+export function takePlace(heldFrom = END_OF_LINE): number {
+  return heldFrom === END_OF_LINE ? (lastPlace += 2) : heldFrom - 1;
 }
 
 /** A connection as its line sees it. */
@@ -67,10 +69,11 @@ interface Budget {
   remove(copy: Publication, tenant: string): void;
 }
 
-/** Holds a live copy until the inbox has sent the older messages, while the two change their paths. */
+/** Keeps a live copy from taking a place, until the inbox has sent the older messages. */
 export interface Move {
-  /** The `Handover` or the `Qos0Paths` that ends the hold. */
+  /** The `Handover` or the `Qos0Paths` that takes the copy back. */
   readonly mover: object;
+  readonly to: Subscription;
   /** The subscription whose copy from the inbox this one replaces, or undefined if it replaces none. */
   readonly counterpart: Subscription | undefined;
 }
@@ -79,7 +82,7 @@ export interface Move {
  * | kind | the message | counts in the account | is dropped |
  * | --- | --- | --- | --- |
  * | overflow | is live, and has found the buffer full | `bursts` | by overflow-budget.ts, and by a rate |
- * | held | is live, and has met a hold | `held` | by a rate |
+ * | held | is live, and has met a hold or has a `Move` | `held` | by a rate |
  * | paced | is retained or conflated, and its sender has waited for its turn | `held` | never |
  */
 type Kind = 'overflow' | 'held' | 'paced';
@@ -93,7 +96,7 @@ export interface Entry {
   readonly retain: number;
   readonly ids: readonly number[] | null;
   readonly isShared: boolean;
-  move: Move | null;
+  readonly move: Move | null;
 }
 
 /** The messages of QoS 0 that wait for a session, by their places. The object exists only while it has some. */
@@ -104,8 +107,6 @@ export class Line {
   /** The number of the entries with a `Move`, and the sum of their `costBytes`. */
   movingCount = 0;
   movingBytes = 0;
-  /** The place of the first of them. */
-  private movingFrom = NOT_HELD;
   /** When the connection has sent `passesAtBytes`, the line's present messages pass the queue. They end at `passesUpTo`. */
   private passesAtBytes = 0;
   private passesUpTo = 0;
@@ -118,13 +119,9 @@ export class Line {
     this.session = reader.session!;
   }
 
-  private get heldFrom(): number {
-    return Math.min(this.session.heldFrom(0), this.movingFrom);
-  }
-
   /** True if the first message waits only for room in the output buffer. */
   get isDue(): boolean {
-    return (this.entries.at(0)?.place ?? NOT_HELD) < this.heldFrom;
+    return (this.entries.at(0)?.place ?? END_OF_LINE) < this.session.heldFrom(0);
   }
 
   /** The number of ticks for which the oldest message of the overflow has waited. */
@@ -146,7 +143,7 @@ export class Line {
     const { entries, reader } = this;
     const { overflows, heldMemory } = reader.io;
     const copy = publication.compactCopy();
-    const place = takePlace(kind === 'held' ? NOT_HELD : this.heldFrom);
+    const place = move ? END_OF_LINE : takePlace(kind === 'held' ? END_OF_LINE : this.session.heldFrom(0));
     let at = entries.length;
     while (at > 0 && entries.at(at - 1)!.place > place) at--;
     entries.insert(at, {
@@ -166,7 +163,6 @@ export class Line {
     if (move === null) return;
     this.movingCount++;
     this.movingBytes += copy.costBytes;
-    this.movingFrom = Math.min(this.movingFrom, place);
   }
 
   /** Returns whether the queue's message at `place` must wait for the line. */
@@ -202,18 +198,8 @@ export class Line {
   }
 
   /** Removes and returns some of the copies that `mover` holds, or all. */
-  takeMoving(mover: object, isTaken: (entry: Entry) => boolean = () => true): Entry[] {
-    return this.take(entry => entry.move?.mover === mover && isTaken(entry));
-  }
-
-  /** Ends the hold of `mover`, and sends those of its copies that the inbox has not sent. */
-  endMove(mover: object, isUnsent: (entry: Entry) => boolean): void {
-    this.takeMoving(mover, entry => {
-      if (!isUnsent(entry)) return true;
-      entry.move = null;
-      return false;
-    });
-    this.reader.line?.pump();
+  takeMoving(mover: object, isTaken: (move: Move) => boolean = () => true): Entry[] {
+    return this.take(({ move }) => move?.mover === mover && isTaken(move));
   }
 
   /** Drops the messages of a connection that ends. A `Move` keeps its copies, because the inbox may need them. */
@@ -228,18 +214,17 @@ export class Line {
     const taken: Entry[] = [];
     for (const entry of entries.takeAll()) (isTaken(entry) ? taken : entries).push(entry);
     for (const entry of taken) this.release(entry);
-    const moving = this.movingCount === 0 ? [] : entries.toArray().filter(({ move }) => move !== null);
-    this.movingCount = moving.length;
-    this.movingBytes = moving.reduce((sum, { copy }) => sum + copy.costBytes, 0);
-    this.movingFrom = moving[0]?.place ?? NOT_HELD;
     if (entries.length === 0) this.reader.line = null;
     return taken;
   }
 
-  private release({ kind, copy }: Entry): void {
+  private release({ kind, copy, move }: Entry): void {
     const { io, client } = this.reader;
     (kind === 'overflow' ? io.overflows : io.heldMemory).remove(copy, client.tenant!);
     if (kind === 'overflow') this.overflowBytes -= bytesOf(copy);
+    if (move === null) return;
+    this.movingCount--;
+    this.movingBytes -= copy.costBytes;
   }
 
   private drop({ copy, isShared }: Entry): void {

@@ -5,7 +5,7 @@ import type { Publication } from '../message/publication.js';
 import { merge, type Subscription } from '../message/subscription.js';
 import { CopyBalance } from './copy-balance.js';
 import type { InboxQueue } from './inbox-queue.js';
-import { joinLine } from './join-line.js';
+import { holdForMove, joinLine } from './join-line.js';
 import { subscriptionsTo } from './read-acl.js';
 import type { QueueOwner } from './session-queue.js';
 
@@ -145,12 +145,11 @@ export class Handover {
 
   /** All held copies pass when they reach a bound. */
   private hold(publication: Publication, to: Subscription, counterpart: Subscription | undefined): void {
-    const { connection, io, tenant } = this.session;
+    const { connection } = this.session;
     const { queueMessagesMax, queueBytesMax } = connection.policy.limits;
     const { movingCount = 0, movingBytes = 0 } = connection.line ?? {};
     const fits = movingCount + 1 < queueMessagesMax && movingBytes + publication.costBytes < queueBytesMax;
-    if (fits && io.heldMemory.admits(publication.costBytes, tenant.name))
-      return void joinLine(this.session, publication, to, 0, { mover: this, counterpart });
+    if (fits && holdForMove(this.session, publication, { mover: this, to, counterpart })) return;
     this.sendHeld();
     this.send(publication, to, counterpart);
   }
@@ -187,9 +186,8 @@ export class Handover {
   }
 
   private sendHeld(): void {
-    this.session.connection.line?.endMove(this, ({ copy, move }) =>
-      this.balance.admitsLive(copy, move!.counterpart),
-    );
+    for (const { copy, move } of this.session.connection.line?.takeMoving(this) ?? [])
+      this.send(copy, move!.to, move!.counterpart);
   }
 
   private send(publication: Publication, to: Subscription, counterpart: Subscription | undefined): void {

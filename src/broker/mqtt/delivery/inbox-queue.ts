@@ -1,15 +1,13 @@
 import type { ByteReader } from '../../../common/base/bytes.js';
-import { Fifo } from '../../../common/base/fifo.js';
 import { OP } from '../../../common/contract/contract.js';
 import { type AttachReply, writeDetach } from '../../../common/contract/inbox.js';
-import { creditFor, recipientOf, writePull } from '../../../common/contract/inbox-push.js';
+import { recipientOf, writePull } from '../../../common/contract/inbox-push.js';
 import { MessageHead } from '../../../common/contract/message.js';
 import { QOS0_MODE } from '../../../common/contract/qos0.js';
-import { EntryHead, isReferenceAt } from '../../../common/contract/queue-entry.js';
+import { EntryHead } from '../../../common/contract/queue-entry.js';
 import type { DueRepair } from '../../../common/contract/queue-repair.js';
 import { awaitsRetained, OPTION } from '../../../common/contract/subscription.js';
 import { PUBREL } from '../../codec/codec.js';
-import { takePlace } from '../connection/line.js';
 import type { LocalGroup } from '../message/local-group.js';
 import { isLookedUp } from '../message/looked-up.js';
 import type { Publication } from '../message/publication.js';
@@ -19,59 +17,35 @@ import type { Subscription } from '../message/subscription.js';
 import { callback } from '../peers/caller.js';
 import type { CopyBalance } from './copy-balance.js';
 import type { Handover } from './handover.js';
+import { InboxBuffer } from './inbox-buffer.js';
 import type { InboxQueues } from './inbox-queues.js';
 import { deleteSubscriptions, type QueueMark, setQueueLimits } from './inbox-requests.js';
-import { empty, InboxWindow, idOf, NO_SEQ } from './inbox-window.js';
+import { idOf, NO_SEQ } from './inbox-window.js';
 import { AWAITING } from './inflight-out.js';
-import { Prefetched } from './prefetched.js';
 import { Qos0Paths, queuesQos0 } from './qos0-paths.js';
 import { countDenied } from './read-acl.js';
 import type { RetainedProgress } from './retained-progress.js';
 import type { QueueOwner } from './session-queue.js';
-import { SkippedSeqs } from './skipped-seqs.js';
-import { type PushedEntry, StoredDelivery } from './stored-delivery.js';
+import type { StoredDelivery } from './stored-delivery.js';
 import { UnsentReturns } from './unsent-returns.js';
 
-/** The credit beyond the in-flight limit, so that the next message is always at hand. */
-const CREDIT_AHEAD = 64; // @tiny 1 4
-/** Near the memory limit, a connection gets only this credit, and only when it has sent all that it has. */
-const CREDIT_MIN = 8;
 const NAMED_MS = 1000;
-/** All idle queues share this list, which stays empty. */
-const NO_DELIVERIES: StoredDelivery[] = [];
 const MESSAGE = new MessageHead();
 
 /** The queue of a persistent session. It fetches the messages from the session's inbox in the store, and sends them in order. */
-export class InboxQueue extends InboxWindow implements StoredQueue {
+export class InboxQueue extends InboxBuffer implements StoredQueue {
   readonly keepsAnswers: boolean;
   /** The digest of the tenant and the client id, which pushes for this connection carry. */
   readonly recipient: number;
-  /** The `sentSeq` with which the connection began. */
-  readonly redeliverTo: number;
-  private readonly all: InboxQueues;
+  declare protected readonly all: InboxQueues;
   /** The sequence number of the last message that was queued when the connection began, or 0 if there was none. */
   readonly resumedSeq: number;
   /** The repair that was due when the connection began (contract/queue-repair.ts). */
   private readonly resumedRepair: DueRepair | undefined;
   /** No later retained message has been sent to the client at QoS 2. */
   qos2SentMs: number;
-  private waiting = NO_DELIVERIES;
-  private head = 0;
-  /** The live messages that retained ones may pass (retained/holds.ts). */
-  private held: Fifo<StoredDelivery> | null = null;
-  /** The inbox has pushed or skipped every message up to this sequence number. */
-  private pushedSeq = 0;
-  /** Null until the inbox has skipped a message that no earlier connection has sent. */
-  private skipped: SkippedSeqs | null = null;
-  /** The size of the waiting deliveries in units of credit. */
-  private waitingCredit = 0;
   /** True while the queue waits for the content of a message (message-reader.ts). */
   isReading = false;
-  private credit = 0;
-  /** The further credit of a fast client, which lasts while the store is busy with a turn (inbox-queues.ts). */
-  extraCredit = 0;
-  /** The messages behind the waiting ones that have no objects yet. There are such messages only while some wait. */
-  private prefetched: Prefetched | null = null;
   /** The shared-group messages for this session whose INBOX_INSERT is still unanswered. */
   pendingShared = 0;
   /**
@@ -92,7 +66,6 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
   retainedProgress: RetainedProgress | null = null;
   /** The filters that an earlier connection has left with that mark, until the queue starts. */
   private unfinishedFilters: readonly string[] | null = null;
-  private readonly creditMax: number;
   /** Null until the client leaves a shared group, or yields messages to idle members. */
   private returns: UnsentReturns | null = null;
 
@@ -103,15 +76,12 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
     store: number,
     attached: AttachReply,
   ) {
-    super(session, receiveMax, store, attached);
-    this.all = all;
+    super(session, receiveMax, all, store, attached);
     this.keepsAnswers = attached.answers !== undefined;
     this.recipient = recipientOf(session.tenant.name, session.clientId);
-    this.redeliverTo = attached.sentSeq;
     this.resumedSeq = attached.lastQueuedSeq;
     this.resumedRepair = attached.repair;
     this.qos2SentMs = attached.repair?.leftMs ?? session.turns.clusterMs();
-    this.creditMax = Math.min(this.inflightMax, session.prefetchMax) + CREDIT_AHEAD;
     if (attached.subscriptions.some(({ options }) => (options & OPTION.QUEUES_QOS0) !== 0))
       this.qos0Paths = new Qos0Paths(this, QOS0_MODE.QUEUED, attached.nextSeq);
     if (attached.subscriptions.some(awaitsRetained))
@@ -134,14 +104,6 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
     return 0;
   }
 
-  get nextPublishedAtMs(): number | undefined {
-    return this.nextToSend?.entry.message.publishedAtMs;
-  }
-
-  protected get isEmpty(): boolean {
-    return this.head === this.waiting.length;
-  }
-
   hasSpareCapacity(): boolean {
     return true;
   }
@@ -160,16 +122,6 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
   /** The store gives the queue the same messages. Only a handover needs to see them. */
   offerBatch(): boolean {
     return this.handover === null;
-  }
-
-  /** The oldest message that has been pushed and not sent. */
-  get nextToSend(): StoredDelivery | undefined {
-    return this.waiting[this.head];
-  }
-
-  /** The messages before this sequence number have been sent or skipped. */
-  get nextSeqToSend(): number {
-    return this.nextToSend?.seq ?? this.pushedSeq + 1;
   }
 
   /** True once the messages up to `resumedSeq` have been sent. */
@@ -245,19 +197,6 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
     this.qos0Paths?.followSetting();
   }
 
-  /** Renews the credit when half of it is used, unless too many messages wait. */
-  private pull(fromSeq: number): void {
-    const { router } = this.session;
-    const { mayReadAhead } = this.session.io.pressure;
-    const credit = mayReadAhead ? this.creditMax + this.extraCredit : CREDIT_MIN;
-    const waitingMax = mayReadAhead ? CREDIT_AHEAD + this.extraCredit : 1;
-    if (this.credit > credit >> 1 || this.waitingCredit >= waitingMax) return;
-    const grant = credit - this.credit;
-    this.credit = credit;
-    writePull(router.caller.begin(OP.INBOX_PULL, null), this.attachment, fromSeq, grant);
-    router.caller.send(this.store);
-  }
-
   override reportEnd(timesOut: boolean): void {
     this.flushFinished();
     if (!timesOut) return;
@@ -266,28 +205,12 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
     caller.send(this.store);
   }
 
-  /** Sends or keeps the pushed entry that `reader` spans, without an object. If it returns false, the caller must `add` it. */
-  takePushed(seq: number, reader: ByteReader): boolean {
-    if (this.isEmpty) {
-      if (!this.sendPushed(seq, reader)) return false;
-    } else {
-      if (this.extraCredit === 0 || isReferenceAt(reader) || this.session.connection.line !== null)
-        return false;
-      if (!(this.prefetched ??= new Prefetched(this.all)).push(seq, reader)) return false;
-      this.waitingCredit += creditFor(reader.remaining);
-    }
-    this.onArrived(seq);
-    return true;
-  }
-
-  private onArrived(seq: number): void {
-    if (seq - 1 > this.pushedSeq) this.skipTo(seq - 1);
-    this.pushedSeq = seq;
+  protected override onArrived(seq: number): void {
+    super.onArrived(seq);
     if (this.pendingNamed > 0) this.pendingNamed--;
   }
 
-  /** Returns false if the entry has to wait or to be checked. */
-  private sendPushed(seq: number, reader: ByteReader): boolean {
+  protected sendPushed(seq: number, reader: ByteReader): boolean {
     const id = idOf(seq);
     if (seq <= this.sentSeq || !this.canSendNow(1) || this.mustCheck(seq)) return false;
     const head = new EntryHead(reader, false);
@@ -300,68 +223,11 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
     return true;
   }
 
-  /** Sends prefetched messages, and lets the first one that cannot be sent so wait. Returns false if there is none. */
-  private sendPrefetched(): boolean {
-    const { prefetched } = this;
-    if (prefetched === null) return false;
-    for (; !prefetched.isEmpty; this.waitingCredit -= prefetched.shift())
-      if (!this.sendPushed(prefetched.seq, prefetched.entry)) return this.unpackOne(prefetched);
-    this.prefetched = null;
-    return false;
-  }
-
-  private unpackOne(prefetched: Prefetched): true {
-    const entry = this.all.readEntry(prefetched.entry);
-    // The message was prefetched before the present line began.
-    this.addWaiting(prefetched.seq, entry, 0);
-    this.all.cache.settle(entry.message);
-    this.waitingCredit -= prefetched.shift();
-    return true;
-  }
-
-  private unpackAll(): void {
-    const { prefetched } = this;
-    while (prefetched?.isEmpty === false) this.unpackOne(prefetched);
-    this.prefetched = null;
-  }
-
   /** Returns true if a message may be held back, returned or dropped although the window and the socket have room. */
   private mustCheck(seq: number): boolean {
     const { outputOrder, readAcl, retainedFeed } = this.session;
     if (this.isPaused || readAcl?.allowsAny(seq) === false) return true;
     return (this.returns ?? this.copyBalance ?? outputOrder ?? retainedFeed) !== null;
-  }
-
-  /** Adds a pushed message. `onPushed` follows after the last one of a push. */
-  add(seq: number, entry: PushedEntry): void {
-    this.unpackAll();
-    this.onArrived(seq);
-    this.addWaiting(seq, entry, takePlace());
-  }
-
-  private addWaiting(seq: number, entry: PushedEntry, place: number): void {
-    this.all.cache.hold(entry.message);
-    this.waitingCredit += entry.credit;
-    const delivery = new StoredDelivery(seq, entry, place);
-    if (this.waiting === NO_DELIVERIES) this.waiting = [delivery];
-    else this.waiting.push(delivery);
-  }
-
-  /** Notes that the messages up to `seq` which have not arrived have expired or are gone. `onPushed` follows. */
-  skipTo(seq: number): void {
-    this.noteSkipped(this.pushedSeq + 1, seq);
-    this.pushedSeq = Math.max(this.pushedSeq, seq);
-  }
-
-  private noteSkipped(first: number, last: number): void {
-    if (last >= first && last > this.redeliverTo) (this.skipped ??= new SkippedSeqs()).add(first, last);
-  }
-
-  /** Returns whether the client gets a message that the inbox has displaced, or undefined if that is unknown. */
-  deliversDisplaced(seq: number): boolean | undefined {
-    if (seq <= this.redeliverTo) return undefined;
-    if (seq > this.pushedSeq) return false;
-    return this.skipped === null || this.skipped.lacks(seq);
   }
 
   onPushed(usedCredit: number): void {
@@ -392,24 +258,11 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
     );
   }
 
-  private forget({ entry }: StoredDelivery): void {
-    this.waitingCredit -= entry.credit;
-    this.all.cache.release(entry.message);
-  }
-
-  override shrink(): void {
-    super.shrink();
-    if (this.waiting.length === 0) this.waiting = NO_DELIVERIES;
-  }
-
   /** The unsent messages stay in the inbox. */
   close(): void {
     this.all.remove(this);
     this.followed?.abandon();
-    this.prefetched?.abandon();
-    this.prefetched = null;
-    while (this.head < this.waiting.length) this.forget(this.waiting[this.head++]!);
-    for (const { entry } of this.held?.takeAll() ?? []) this.all.cache.release(entry.message);
+    this.discardAll();
   }
 
   // -- shared groups -----------------------------------------------------------------------------------------
@@ -429,17 +282,6 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
     done();
   }
 
-  removeUnsent(isReturned: (delivery: StoredDelivery) => boolean): void {
-    this.unpackAll();
-    const { returned = [], kept = [] } = Object.groupBy(this.waiting.slice(this.head), delivery =>
-      isReturned(delivery) ? 'returned' : 'kept',
-    );
-    this.waiting = kept;
-    this.head = 0;
-    for (const delivery of returned) this.forget(delivery);
-    if (returned.length > 0) this.all.reportLater(this);
-  }
-
   // -- sending -----------------------------------------------------------------------------------------------
 
   override pump(): void {
@@ -449,10 +291,10 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
 
   /** It also pulls more messages when the credit runs low. */
   sendWaiting(): void {
-    const { waiting, session } = this;
+    const { session } = this;
     if (this.isPaused) return;
     while ((!this.isEmpty || this.sendPrefetched()) && !this.isWindowFull && session.canWrite()) {
-      const next = waiting[this.head]!;
+      const next = this.nextToSend!;
       if (session.connection.line?.precedes(next.place)) break;
       if (next.isDropped) {
         this.head++;
@@ -460,17 +302,9 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
       } else if (!this.send(next)) break;
       this.forget(next);
     }
-    if (this.head === waiting.length) {
-      empty(waiting);
-      this.head = 0;
-      if (this.copyBalance?.isObsolete(session.turns.monotonicMs())) this.copyBalance = null;
-    } else {
-      this.all.watch(this);
-      if (this.head > 512) {
-        waiting.splice(0, this.head);
-        this.head = 0;
-      }
-    }
+    this.compact();
+    if (!this.isEmpty) this.all.watch(this);
+    else if (this.copyBalance?.isObsolete(session.turns.monotonicMs())) this.copyBalance = null;
     if (!session.ended) this.pull(0);
   }
 
@@ -525,24 +359,6 @@ export class InboxQueue extends InboxWindow implements StoredQueue {
     else if (this.isNews(publication, head, seq)) session.write(publication, 0, 0, 0, head.retain, head.ids);
     this.finishSeq(seq);
     return true;
-  }
-
-  private setAside(delivery: StoredDelivery): true {
-    this.head++;
-    this.all.cache.hold(delivery.entry.message);
-    (this.held ??= new Fifo()).push(delivery);
-    return true;
-  }
-
-  /** Returns the oldest message that was set aside to its place among the waiting ones. */
-  putBackHeld(): void {
-    const { waiting } = this;
-    const delivery = this.held!.shift()!;
-    let at = this.head;
-    while (at < waiting.length && waiting[at]!.seq < delivery.seq) at++;
-    if (waiting === NO_DELIVERIES) this.waiting = [delivery];
-    else waiting.splice(at, 0, delivery);
-    this.waitingCredit += delivery.entry.credit;
   }
 
   /** Returns false if the client already has this message, or a newer one in place of a retained message. */

@@ -10,13 +10,23 @@ export function joinLine(
   publication: Publication,
   to: Subscription,
   qos: number,
-  move: Move | null = null,
 ): boolean {
-  const isHeld = session.outputOrder?.holds.take(publication, to, qos) === true || move !== null;
-  if (publication.retain && !session.ended) session.retainedFeed?.seen.note(publication, to.ids, 0, isHeld);
+  const isHeld = session.outputOrder?.holds.take(publication, to, qos) === true;
+  if (publication.retain) session.retainedFeed?.seen.note(publication, to.ids, 0, isHeld);
   if (qos > 0) return session.queue.offer(publication, to, qos);
-  if (isHeld) session.connection.openLine().add('held', publication, retainOf(publication, to), to, move);
+  if (isHeld) session.connection.openLine().add('held', publication, retainOf(publication, to), to);
   else deliverQos0(session, publication, to);
+  return true;
+}
+
+/** Holds a live copy at QoS 0 while its path changes. Returns false if the thread has no memory for it. */
+export function holdForMove(
+  { connection, io, tenant }: QueueOwner,
+  publication: Publication,
+  move: Move,
+): boolean {
+  if (!io.heldMemory.admits(publication.costBytes, tenant.name)) return false;
+  connection.openLine().add('held', publication, retainOf(publication, move.to), move.to, move);
   return true;
 }
 

@@ -1,7 +1,7 @@
 import { assert } from '../../../common/base/assert.js';
 import { admissionOf, exceedsStrictLimit } from '../../../common/base/queue-limits.js';
 import { PUBLISH } from '../../codec/codec.js';
-import { NOT_HELD, takePlace } from '../connection/line.js';
+import { END_OF_LINE, takePlace } from '../connection/line.js';
 import { takesUnchanged } from '../connection/sender.js';
 import { BATCH_BYTES_MAX } from '../message/batch.js';
 import { packetMemoryMax } from '../message/copy-memory.js';
@@ -82,7 +82,7 @@ export class MemoryQueue extends SessionQueue {
 
   /** Retained messages and those of shared groups pass a hold. */
   private placeOf(passesHold: boolean): number {
-    return takePlace(passesHold ? this.session.heldFrom(1) : NOT_HELD);
+    return takePlace(passesHold ? this.session.heldFrom(1) : END_OF_LINE);
   }
 
   hasSpareCapacity(costBytes: number): boolean {
@@ -102,7 +102,7 @@ export class MemoryQueue extends SessionQueue {
   offer(publication: Publication, subscription: Subscription, qos: number): boolean {
     const retain = retainOf(publication, subscription);
     const isShared = subscription.group !== null;
-    const mustWait = !this.canSendNow(qos) || (!isShared && this.session.heldFrom(qos) !== NOT_HELD);
+    const mustWait = !this.canSendNow(qos) || (!isShared && this.session.heldFrom(qos) !== END_OF_LINE);
     if ((mustWait || isShared) && this.enqueuePackets(publication, subscription)) return true;
     if (mustWait)
       return this.enqueue(new QueuedMessage(publication.compactCopy(), subscription, qos, retain));

@@ -6,7 +6,7 @@ import type { WaitOutcome } from '../../../common/base/wait-group.js';
 import { Message, writeMessage } from '../../../common/contract/message.js';
 import { type LateCopies, QOS0_MODE, type Qos0Mode } from '../../../common/contract/qos0.js';
 import { writeTargetPart } from '../../../common/contract/queue-entry.js';
-import type { Entry } from '../connection/line.js';
+import type { Entry, Move } from '../connection/line.js';
 import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
 import type { Publication } from '../message/publication.js';
 import { NONE } from '../message/receivers.js';
@@ -15,7 +15,7 @@ import { LINE } from '../thread/work-limit.js';
 import { CopyBalance } from './copy-balance.js';
 import type { InboxQueue } from './inbox-queue.js';
 import { changeQos0Mode, markQueueEnd } from './inbox-requests.js';
-import { joinLine } from './join-line.js';
+import { holdForMove, joinLine } from './join-line.js';
 import { ReaderLag } from './reader-lag.js';
 import type { QueueOwner } from './session-queue.js';
 
@@ -138,14 +138,14 @@ export class Qos0Paths {
     const bytesMax = session.ended ? LATE_BYTES_MAX : session.connection.policy.limits.queueBytesMax;
     const counterpart = subscription.group === null ? subscription : undefined;
     const fits = (session.connection.line?.movingBytes ?? 0) < bytesMax;
-    if (fits && session.io.heldMemory.admits(publication.costBytes, session.tenant.name))
-      return joinLine(session, publication, subscription, 0, { mover: this, counterpart });
+    if (fits && holdForMove(session, publication, { mover: this, to: subscription, counterpart }))
+      return true;
     session.connection.dropQos0(publication);
     if (counterpart !== undefined) session.onMissed(publication);
     return true;
   }
 
-  private takeHeld(isTaken?: (entry: Entry) => boolean): Entry[] {
+  private takeHeld(isTaken?: (move: Move) => boolean): Entry[] {
     return this.session.connection.line?.takeMoving(this, isTaken) ?? [];
   }
 
@@ -208,7 +208,7 @@ export class Qos0Paths {
     assert(this.mode === QOS0_MODE.QUEUED, 'live copies are discarded only while the inbox has them too');
     returning.name = 'catching-up';
     returning.balance = new CopyBalance();
-    this.takeHeld(({ move }) => move!.counterpart !== undefined);
+    this.takeHeld(({ counterpart }) => counterpart !== undefined);
     this.whenSent(lastSeq, () =>
       markQueueEnd(queue, end => {
         if (this.session.ended) return;
@@ -255,7 +255,7 @@ export class Qos0Paths {
     );
     this.state = LIVE;
     if (lag.isSlow) session.io.overflows.markSlow(session.connection);
-    session.connection.line?.endMove(this, isUnsentBy(balance));
+    for (const { copy, move } of unsentOf(this.takeHeld(), balance)) joinLine(session, copy, move!.to, 0);
     this.followSetting();
     this.releaseChanges();
     session.turns.endTurn();
@@ -312,8 +312,8 @@ export class Qos0Paths {
     const keeps = this.mode === QOS0_MODE.LIVE && persists && subscriptions.length > 0;
     const balance = isReturning(state) ? state.balance : undefined;
     const isQueued = keeps || this.mode === QOS0_MODE.QUEUED;
-    const lost = this.takeHeld(({ move }) => move!.counterpart === undefined || !isQueued);
-    session.drops.count('session_gone', lost.filter(isUnsentBy(balance)).length);
+    const lost = this.takeHeld(({ counterpart }) => counterpart === undefined || !isQueued);
+    session.drops.count('session_gone', unsentOf(lost, balance).length);
     this.state = LEFT;
     if (!keeps) return void this.takeHeld();
     const untilMs = session.turns.monotonicMs() + LEAVING_MS_MAX;
@@ -342,7 +342,7 @@ export class Qos0Paths {
   private storeLate(comparedSeq: number | undefined, firstSeq: number | undefined): void {
     const { session, state } = this;
     assert(state.name === 'leaving', 'the late copies are stored once');
-    const entries = this.takeHeld().filter(isUnsentBy(state.balance)).map(entryOf);
+    const entries = unsentOf(this.takeHeld(), state.balance).map(entryOf);
     const done = (nextSeq?: number) => {
       if (nextSeq === undefined) session.drops.count('store_unavailable', entries.length, session.identity);
       this.state = LEFT;
@@ -363,9 +363,9 @@ export class Qos0Paths {
   }
 }
 
-/** Returns a test for the held copies that the inbox has not sent. */
-function isUnsentBy(balance: CopyBalance | undefined): (entry: Entry) => boolean {
-  return ({ copy, move }) => balance?.admitsLive(copy, move!.counterpart) !== false;
+/** Returns the held copies that the inbox has not sent. */
+function unsentOf(held: readonly Entry[], balance: CopyBalance | undefined): Entry[] {
+  return held.filter(({ copy, move }) => balance?.admitsLive(copy, move!.counterpart) !== false);
 }
 
 function isReturning(state: State): state is Returning {

@@ -25,7 +25,7 @@ export class FeedFilters {
   /** The subscriptions that have not been looked up yet, in order. */
   private readonly waiting = new Map<Subscription, Start>();
   /** The second lookups of skipped messages. */
-  private readonly ties: Start[] = [];
+  private ties: Start[] = [];
   /** The subscriptions whose lookups have been inherited, by their heirs. */
   private origins: WeakMap<Subscription, Subscription> | null = null;
 
@@ -124,6 +124,15 @@ export class FeedFilters {
       (start, at) => at === PAGE_MESSAGES || (at > 0 && !canShareLookup(ties[0]!, start)),
     );
     return ties.splice(0, count < 0 ? ties.length : count);
+  }
+
+  /** Cancels the second lookup of a message that a repair sends instead. */
+  cancelTie(publication: Publication, { filter }: Subscription): void {
+    if (!this.hasTies) return;
+    const key = keyOf(publication);
+    this.ties = this.ties.filter(
+      ({ tie, subscription }) => tie!.key !== key || subscription.filter !== filter,
+    );
   }
 
   /** Returns false if the message cannot be looked up again. */

@@ -124,6 +124,7 @@ export abstract class FeedOutput {
     if (!this.filters.isWanted(start) || this.isSuperseded(publication, start, false)) return false;
     if (subscription.noLocal && seen.isOwn(publication)) return false;
     if (session.conflated?.supersedes(subscription, publication)) return false;
+    if (start.request.repeat !== undefined) this.filters.cancelTie(publication, subscription);
     markAsLookedUp(publication);
     if (session.readAcl?.allows(subscription, publication.topicBytes.toString('utf8')) !== false) return true;
     countDenied(session, publication);

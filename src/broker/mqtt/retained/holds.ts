@@ -1,6 +1,6 @@
 import { Fifo } from '../../../common/base/fifo.js';
 import { matches } from '../../../common/topic/topic.js';
-import { NOT_HELD, takePlace } from '../connection/line.js';
+import { END_OF_LINE, takePlace } from '../connection/line.js';
 import type { StoredDelivery, Verdict } from '../delivery/stored-delivery.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
@@ -28,7 +28,7 @@ interface Hold {
  */
 export class Holds {
   /** The place of the first hold for QoS 0, and for the others. */
-  readonly from = [NOT_HELD, NOT_HELD];
+  readonly from = [END_OF_LINE, END_OF_LINE];
   /** The sequence number of the last message from the inbox that was held. */
   lastSeq = 0;
   private readonly session: OrderedSession;
@@ -64,7 +64,7 @@ export class Holds {
     const { costBytes } = publication;
     const request = this.requestFor(subscription);
     if (qos === 0 ? holdsAll(request) : holdsAcknowledged(request)) this.begin(request!);
-    if (this.from[Math.min(qos, 1)] === NOT_HELD) return false;
+    if (this.from[Math.min(qos, 1)] === END_OF_LINE) return false;
     this.count(costBytes);
     if (
       this.fits &&
@@ -113,8 +113,8 @@ export class Holds {
   }
 
   private findFirst(): void {
-    this.from[0] = this.holds.find(({ request }) => holdsAll(request))?.place ?? NOT_HELD;
-    this.from[1] = this.holds[0]?.place ?? NOT_HELD;
+    this.from[0] = this.holds.find(({ request }) => holdsAll(request))?.place ?? END_OF_LINE;
+    this.from[1] = this.holds[0]?.place ?? END_OF_LINE;
   }
 
   private count(bytes: number): void {

@@ -11,7 +11,7 @@ import { PUBCOMP, REASON } from '../../codec/codec.js';
 import type { PublishAcl } from '../auth/publish-acl.js';
 import type { Connection } from '../connection/connection.js';
 import type { Io } from '../connection/connection-output.js';
-import { NOT_HELD } from '../connection/line.js';
+import { END_OF_LINE } from '../connection/line.js';
 import type { AuthVersions } from '../connection/listener-access.js';
 import type { SendOptions } from '../connection/sender.js';
 import { ConflatedOutput } from '../delivery/conflated-output.js';
@@ -545,7 +545,7 @@ export class Session extends Publisher implements WatchedSession {
   }
 
   heldFrom(qos: number): number {
-    return this.outputOrder === null ? NOT_HELD : this.outputOrder.holds.from[Math.min(qos, 1)]!;
+    return this.outputOrder === null ? END_OF_LINE : this.outputOrder.holds.from[Math.min(qos, 1)]!;
   }
 
   get inflightLimit(): number {

@@ -38,8 +38,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/broker/mqtt/delivery/send-queue',
-        'this.queue.push(this.added(entry));',
-        'this.queue.push(this.added(entry)); if (!this.first.publication.retain) this.queue.push(this.added(this.shift()));',
+        'queue.splice(at, 0, this.added(entry));',
+        'queue.splice(at, 0, this.added(entry)); if (!this.first.publication.retain) queue.push(this.added(this.shift()));',
       ),
     ],
   },

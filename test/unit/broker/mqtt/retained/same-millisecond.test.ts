@@ -74,3 +74,16 @@ it('a replaced subscription leaves the second lookup to its replacement', () => 
   reader.take('suback');
   expect(reader.receive()).toEqual(['open', 'closed']);
 });
+
+it('the second lookup keeps the options of its subscription, if the replacement asks for no retained messages', () => {
+  reader = broker.connect({ expiry: 100 });
+  retainDelayed();
+  broker.connect().publish('valve', 'closed', { qos: 1, retain: true });
+  reader.sendSubscribe('valve', { qos: 1 });
+  reader.sendSubscribe('valve', { qos: 0, rh: 2 });
+  broker.pump();
+  broker.release(OTHER_SHARD);
+  broker.pump();
+  const retained = reader.socket.packets.filter(({ retain }) => retain);
+  expect(retained.map(({ payload, qos }) => `${payload} ${qos}`)).toEqual(['closed 1']);
+});

@@ -12,9 +12,16 @@ import { describeMachine, machineLine } from '../machine.js';
 import { faults, measure } from '../measurement.js';
 import { positive } from '../options.js';
 import { alignedTable, formatNumber } from '../report.js';
-import { CLUSTER_WARMUP_SECONDS, type Row, type TargetName, TRANSPORTS } from '../scenarios.js';
+import {
+  CLUSTER_WARMUP_SECONDS,
+  type Row,
+  type TargetName,
+  TRANSPORTS,
+  type Transport,
+} from '../scenarios.js';
 import { median, metric } from '../statistics.js';
 import { buildNative } from '../targets.js';
+import { KeptClusters } from './kept-clusters.js';
 import { drawLoad, type Family, SUBSCRIBERS } from './loads.js';
 
 interface Options extends Family {
@@ -25,6 +32,7 @@ interface Options extends Family {
   readonly nodes?: number;
   readonly load?: string;
   readonly together: boolean;
+  readonly keepNodes: boolean;
   readonly rounds: number;
   readonly seconds: number;
   readonly warmup?: number;
@@ -58,6 +66,9 @@ interface Side {
 }
 
 const WARMUP_SECONDS = 3;
+/** The first shape on a kept cluster warms up this many times as long as the others. */
+const FIRST_WARMUP_FACTOR = 4;
+const KEPT = new KeptClusters();
 
 const FLASHMQ: readonly Side[] = [
   { target: 'flashmq' },
@@ -65,10 +76,16 @@ const FLASHMQ: readonly Side[] = [
   { target: 'flashmq-1', noDelay: true },
 ];
 
+function transportOf(load: string): Transport {
+  return TRANSPORTS.find(name => load.split(/\s+/).includes(`--${name}`)) ?? 'tcp';
+}
+
 async function run(load: string, { target, noDelay = false }: Side, options: Options): Promise<Figures> {
   const words = load.trim().split(/\s+/);
-  const transport = TRANSPORTS.find(name => words.includes(`--${name}`)) ?? 'tcp';
-  const { nodes, seconds, warmup = nodes === undefined ? WARMUP_SECONDS : CLUSTER_WARMUP_SECONDS } = options;
+  const transport = transportOf(load);
+  const { nodes, seconds, keepNodes } = options;
+  const warmup =
+    options.warmup ?? (nodes === undefined || keepNodes ? WARMUP_SECONDS : CLUSTER_WARMUP_SECONDS);
   const row: Row = {
     name: load,
     title: load,
@@ -77,11 +94,14 @@ async function run(load: string, { target, noDelay = false }: Side, options: Opt
     targets: [target],
     goals: [],
     // Both sides would count each other's collections.
-    isDiskBound: !options.together,
+    isDiskBound: !options.together && !keepNodes,
     ...(nodes === undefined ? {} : { nodes }),
   };
   const variant = { flashmq: options.flashmq, noDelay, root: target === 'other' ? options.with : undefined };
-  const outcome = await measure(row, target, { warmupSeconds: warmup, seconds }, variant);
+  const kept = keepNodes ? await KEPT.open(nodes!, variant.root, transport) : undefined;
+  const duration = { warmupSeconds: warmup * (kept?.isNew ? FIRST_WARMUP_FACTOR : 1), seconds };
+  const running = kept && { version: undefined, load: kept.load };
+  const outcome = await measure(row, running ? 'running' : target, duration, { ...variant, running });
   const isCorrect = outcome.kind === 'measured' && faults(outcome.result) === 0;
   if (!isCorrect) {
     const reason = outcome.kind === 'failed' ? outcome.reason : `${faults(outcome.result)} faults`;
@@ -171,17 +191,26 @@ function parse(args: readonly string[]): Options {
         .default(false)
         .conflicts('flashmq'),
     )
+    .addOption(
+      new Option(
+        '--keep-nodes',
+        'the shapes of one transport share a cluster, which saves most of the warm-up',
+      )
+        .default(false)
+        .conflicts('together'),
+    )
     .option('--rounds <n>', 'runs of each shape on each side', positive, 1)
     .option('--seconds <s>', 'measured seconds of a run', positive, 1.5)
     .option(
       '--warmup <s>',
-      `ShoalMQ's seconds before them (default: ${WARMUP_SECONDS}, or ${CLUSTER_WARMUP_SECONDS} for a cluster)`,
+      `ShoalMQ's seconds before them (default: ${WARMUP_SECONDS}, or ${CLUSTER_WARMUP_SECONDS} for a new cluster)`,
       positive,
     )
     .parse(args, { from: 'user' });
   const options = command.opts<Options>();
   if (options.flashmq === undefined && options.with === undefined)
     command.error('Name the peer with --flashmq or --with.');
+  if (options.keepNodes && options.nodes === undefined) command.error('--keep-nodes needs --nodes.');
   return options;
 }
 
@@ -195,6 +224,7 @@ export async function measureSweep(args: readonly string[]): Promise<void> {
     options.load === undefined
       ? Array.from({ length: shapes }, (_, index) => drawLoad(seed, index, options))
       : [options.load];
+  if (options.keepNodes) loads.sort((one, other) => transportOf(one).localeCompare(transportOf(other)));
   const comparisons: Comparison[] = [];
   for (const load of loads) {
     const one = await compare(load, options);
@@ -202,5 +232,6 @@ export async function measureSweep(args: readonly string[]): Promise<void> {
     const ratios = `rate ${formatRatio(rateRatio(one))}, CPU ${formatRatio(cpuRatio(one))}`;
     process.stderr.write(`${comparisons.length} of ${loads.length}: ${ratios}: ${load}\n`);
   }
+  await KEPT.stop();
   process.stdout.write(`\n${report(comparisons)}\n`);
 }

@@ -47,7 +47,8 @@ export const JOURNAL_LIMITS: JournalLimits = {
   recordsBytes: 32 * 1024 * 1024, // @tiny 4096 65536
   tailsBytes: 64 * 1024 * 1024, // @tiny 8192 65536
   tailBytesMax: 1024 * 1024, // @tiny 1024 8192
-  readQueueBytesMax: 16 * 1024 * 1024, // @tiny 4096 32768
+  // The rest of `recordsBytes` is for the kept entries that wait for a sweep.
+  readQueueBytesMax: 24 * 1024 * 1024, // @tiny 4096 32768
   stepBytes: 256 * 1024, // @tiny 512 4096
 };
 

@@ -20,8 +20,14 @@ interface Options {
 }
 
 /** Returns the generator's result. A run that loses or repeats a message has none. */
-async function resultOf(row: Row, variant: Variant, { warmup, seconds }: Options): Promise<unknown> {
-  const run = await measure(row, 'shoalmq', { warmupSeconds: warmup, seconds }, variant);
+async function resultOf(
+  row: Row,
+  variant: Variant,
+  { warmup, seconds, together }: Options,
+): Promise<unknown> {
+  // Both sides would count each other's collections.
+  const alone = together ? { ...row, isDiskBound: false } : row;
+  const run = await measure(alone, 'shoalmq', { warmupSeconds: warmup, seconds }, variant);
   if (run.kind === 'measured' && faults(run.result) === 0) return run.result;
   const reason = run.kind === 'failed' ? run.reason : `${faults(run.result)} faults`;
   process.stderr.write(`${row.name} on ${variant.root ?? ROOT}: ${reason}\n`);

@@ -233,7 +233,7 @@ it.skipIf(lacksProc() || lacksProgram('cc'))(
     for (let number = 0; number < 300; number++)
       await loud.publish(`h/kept/${number}`, 'x', { qos: 1, retain: true });
     await times(100, at => stall('h/kept/#', `h/${at}`));
-    await overfill('held', number => `h/${number % 100}`);
+    await overfill('queues', number => `h/${number % 100}`);
 
     const reader = await site.client('quiet');
     await reader.subscribe('q/#', { qos: 1 });

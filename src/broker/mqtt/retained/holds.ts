@@ -108,13 +108,12 @@ export class Holds {
 
   private begin(request: RetainedRequest): void {
     if (this.holds.some(hold => hold.request === request)) return;
-    this.holds.push({ request, place: takePlace(), bytes: 0 });
-    this.findFirst();
-  }
-
-  private findFirst(): void {
-    this.from[0] = this.holds.find(({ request }) => holdsAll(request))?.place ?? END_OF_LINE;
-    this.from[1] = this.holds[0]?.place ?? END_OF_LINE;
+    const { from } = this;
+    const place = takePlace();
+    this.holds.push({ request, place, bytes: 0 });
+    // Only `sendDue` ends a hold, because it also sends what has waited.
+    if (holdsAll(request) && from[0] === END_OF_LINE) from[0] = place;
+    if (from[1] === END_OF_LINE) from[1] = place;
   }
 
   private count(bytes: number): void {
@@ -145,7 +144,8 @@ export class Holds {
     const before = [...this.from, stored.length, started.length];
     // An earlier hold keeps the messages of a later one.
     while (holds.length > 0 && !holdsAcknowledged(holds[0]!.request)) this.bytes -= holds.shift()!.bytes;
-    this.findFirst();
+    this.from[0] = holds.find(({ request }) => holdsAll(request))?.place ?? END_OF_LINE;
+    this.from[1] = holds[0]?.place ?? END_OF_LINE;
     for (; stored.length > 0 && !holdsAcknowledged(stored.at(0)); stored.shift())
       if (!session.ended) session.storedQueue!.putBackHeld();
     while (started.length > 0 && !holdsAcknowledged(started.at(0)!.request)) {

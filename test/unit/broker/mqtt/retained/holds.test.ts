@@ -29,3 +29,20 @@ it('queued messages do not wait behind a live message for a SUBSCRIBE that they 
   holds.sendDue();
   expect(putBackHeld).toHaveBeenCalledTimes(2);
 });
+
+it('the line continues when a hold ends for QoS 0 just before another hold begins', () => {
+  const line = { pump: vi.fn() };
+  const holds = new Holds({
+    queue: { pump() {}, hasSpareCapacity: () => true },
+    connection: { line, policy: { limits: { connectionBufferBytesMax: 2 ** 20 } } },
+    io: { pressure: { mayReadAhead: true }, heldMemory: { admits: () => true } },
+    tenant: { name: 'default' },
+  });
+  const [first, later] = [startOf(1, 'a/+', 1), startOf(2, 'a/#', 3)];
+  for (const start of [first, later]) holds.expect(start);
+  expect(holds.take(publication, first.subscription, 0)).toBe(true);
+  for (const { request } of [first, later]) request.step.isOrdered = false;
+  expect(holds.take(publication, later.subscription, 1)).toBe(true);
+  holds.sendDue();
+  expect(line.pump).toHaveBeenCalledOnce();
+});

@@ -30,7 +30,7 @@ function exported(): StateRecord[] {
   const store = new StoreHarness();
   const will = { delaySeconds: 0, message: message('gone', 'x') };
   for (const clientId of 'ab') subscribe(store, attach(store, { clientId, will }).attachment, to('a/b'));
-  insert(store, 'f'.repeat(20_000));
+  insert(store, 'f'.repeat(400_000));
   set(store, 'lamp', 'on');
   store.checkpoint();
   const state = new StoredState(store.engine, CURRENT_LAYOUT);
